@@ -119,14 +119,18 @@ fn the_state_follows_retained_config_when_disconnect_is_in_the_same_write() {
 #[test]
 fn the_will_follows_a_burst() {
     with_subscriber(|nodes, subscriber, _| {
-        for turn in 0..24 {
-            let will = message(&format!("t/will/{turn}"), "gone").qos(u8::from(turn >= 12));
+        for turn in 0..48 {
+            nodes.delay_only(1 + turn / 3 % 2, 0);
+            // Behind a single message the will finds no earlier one that waits at the subscriber.
+            let count = [24, 1][turn / 6 % 2];
+            let levels = [&[0][..], &[1, 0, 2]][turn / 12 % 2];
+            let will = message(&format!("t/will/{turn}"), "gone").qos(u8::from(turn >= 24));
             let mut device = Devices::default();
-            device.add(&nodes.nth(turn).client(&format!("device-{turn}")).will(will), "t");
-            device.begin_burst(24, if turn % 2 == 0 { &[0] } else { &[1, 0, 2] });
+            device.add(&nodes.nth(turn).client(&format!("device-{turn}")).will(will), &format!("t/{turn}"));
+            device.begin_burst(count, levels);
             drop(device);
-            let burst = Vec::from_iter((0..24).map(|number| format!("0 {number}")));
-            assert_eq!(subscriber.payloads(25), [burst, vec!["gone".to_owned()]].concat());
+            let burst = Vec::from_iter((0..count).map(|number| format!("0 {number}")));
+            assert_eq!(subscriber.payloads(count + 1), [burst, vec!["gone".to_owned()]].concat());
         }
     });
 }

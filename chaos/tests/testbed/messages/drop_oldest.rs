@@ -110,6 +110,12 @@ impl Site {
         self.node.sleep(ABSENCE);
     }
 
+    /// A worker may still have the removed messages in memory, and would deliver them.
+    fn restart(&self) {
+        self.node.kill();
+        self.node.start();
+    }
+
     fn lost(&self) -> usize {
         dropped(&self.node, &self.series, "retention_gap")
     }
@@ -213,9 +219,10 @@ fn a_lagging_consumer_that_is_back_within_the_stated_absence_loses_nothing() {
     }
     lagging.disconnect();
     for _ in 0..50 {
-        site.publish_many(&["audit"], 10);
+        site.publish_many(&["audit"], 20);
         site.node.sleep(seconds(2));
     }
+    site.restart();
     site.assert_gets_all(&mut site.resume("lagging"), "audit");
 }
 
@@ -295,11 +302,16 @@ fn a_working_integration_keeps_its_range_and_so_does_the_forgotten_session_withi
     site.forget();
     let target = site.node.target("target");
     target.script(|_| TargetAnswer::Wait);
-    let settings = json!({ "topics": ["plant/#"], "format": "raw", "backlog_max": "10GiB", "timeout": "5m" });
+    let settings = json!({ "topics": ["plant/#"], "format": "raw", "window": 64, "backlog_max": "10GiB", "timeout": "5m" });
     site.node.integration("out").put_http(&target, settings).wait_for_state("running");
-    site.fill(&["plant"]);
-    site.forget();
+    // The second time the older messages have made room, and only the range is left to drop.
+    for _ in 0..2 {
+        site.has_refused = false;
+        site.fill(&["plant"]);
+        site.forget();
+    }
     assert!((1..=600).contains(&site.lost()));
+    site.restart();
     site.assert_gets_all(&mut site.resume("forgotten"), "plant");
     target.script(|_| TargetAnswer::status(200));
     let sent = BTreeSet::from_iter(site.accepted["plant"].iter().copied());
@@ -350,6 +362,7 @@ fn a_small_backlog_in_one_partition_outlasts_a_large_one_that_is_spread_over_all
     site.forget();
     site.wait_for_room();
     assert!(site.lost() > 0);
+    site.restart();
     site.assert_gets_all(&mut site.resume("modest"), "meter");
 }
 

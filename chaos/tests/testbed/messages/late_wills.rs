@@ -93,7 +93,8 @@ fn the_will_of_a_takeover_comes_before_whatever_the_new_connection_publishes() {
     on_one_node_and_three("", |nodes| {
         let mut watchers = Vec::from_iter(nodes.iter().map(|node| watch(node, "#")));
         let mut all_clients = Vec::new();
-        for turn in 0..5 {
+        for turn in 0..7 {
+            nodes.delay_only(turn, turn + 1 + turn % 2);
             let connect = |number: usize| {
                 let will = message(&format!("{number}/status"), "offline").qos(number as u8 % 2);
                 nodes.nth(number + turn).client(&format!("device-{number}")).will(will).begin()

@@ -126,13 +126,20 @@ fn topics_that_are_overwritten_during_a_subscribe_come_once_as_retained_and_then
 #[test]
 fn a_backlog_comes_before_the_retained_value_that_is_newer() {
     on_up_to_five_nodes(|near, far| {
-        let session = near.client("reader").durable();
-        session.connect().subscribe("t", WITHOUT_RETAINED | 1).disconnect();
-        far.publish_all((0..50).map(|number| message("t", number.to_string()).retained()));
-        let found = snapshot(&mut session.number(RECEIVE_MAXIMUM, 1).connect(), "t", 1, 0);
-        let expected = (0..50).map(|number| (number, false)).chain([(49, true)]);
-        let found = found.iter().map(|one| (one.text().parse::<usize>().unwrap(), one.retain));
-        assert_eq!(Vec::from_iter(found), Vec::from_iter(expected));
+        for (topic, is_on_disk) in [("memory", false), ("disk", true)] {
+            let session = near.client(topic).durable();
+            session.connect().subscribe(topic, WITHOUT_RETAINED | 1).disconnect();
+            far.publish_all((0..50).map(|number| message(topic, number.to_string()).retained()));
+            if is_on_disk {
+                near.kill();
+                near.start();
+            }
+            let found =
+                snapshot(&mut session.number(RECEIVE_MAXIMUM, 1).connect(), topic, 1, is_on_disk.into());
+            let expected = (0..50).map(|number| (number, false)).chain([(49, true)]);
+            let found = found.iter().map(|one| (one.text().parse::<usize>().unwrap(), one.retain));
+            assert_eq!(Vec::from_iter(found), Vec::from_iter(expected), "{topic}");
+        }
     });
 }
 

@@ -11,6 +11,7 @@ use crate::helpers::packets::message;
 
 /// What the second node sends takes this time longer, so that messages pass each other on their different ways.
 const DETOUR: Duration = Duration::from_millis(5);
+const LONG_DETOUR: Duration = Duration::from_millis(100);
 
 /// All nodes of a cluster.
 pub(crate) struct Nodes(Vec<Node>);
@@ -57,6 +58,14 @@ impl Nodes {
     pub(crate) fn with_detour(self) -> Self {
         self.iter().filter(|to| to.at != 1).for_each(|to| to.testbed().slow_down(1, to.at, DETOUR));
         self
+    }
+
+    /// Delays one link of a cluster by far more than some commits take, and no other. The nodes take turns.
+    pub(crate) fn delay_only(&self, from: usize, to: usize) {
+        if self.len() > 1 {
+            self[0].testbed().heal();
+            self[0].testbed().slow_down(self.nth(from).at, self.nth(to).at, LONG_DETOUR);
+        }
     }
 
     /// Kills all at once, and starts them again.
