@@ -11,22 +11,22 @@ const NODES: [u8; 3] = [1, 3, 5];
 /// Each known finding with a number of nodes, and the seed to try first. If a change has spoilt that seed, the search only takes
 /// longer; the test prints the new one.
 const KNOWN_FINDINGS: &[(KnownFinding, u8, u64)] = &[
-    (KnownFinding::SlipLosesBacklog, 1, 10),
-    (KnownFinding::SlipLosesDelayed, 1, 10),
-    (KnownFinding::ShareDropsDenied, 1, 11),
-    (KnownFinding::ShareDropsWithCleanMember, 1, 2),
-    (KnownFinding::ShareDropsTooLarge, 1, 2),
-    (KnownFinding::BridgeStuckAtForbidden, 1, 10),
-    (KnownFinding::ResumeLosesBacklog, 1, 10),
-    (KnownFinding::WillTakenForLate, 1, 78),
-    (KnownFinding::RepeatIgnoresNoLocal, 1, 78),
-    (KnownFinding::MoveRepeatsInShare, 3, 1),
+    (KnownFinding::SlipLosesBacklog, 1, 153),
+    (KnownFinding::SlipLosesDelayed, 1, 177),
+    (KnownFinding::ShareDropsDenied, 1, 177),
+    (KnownFinding::ShareDropsWithCleanMember, 1, 159),
+    (KnownFinding::ShareDropsTooLarge, 1, 159),
+    (KnownFinding::BridgeStuckAtForbidden, 1, 153),
+    (KnownFinding::ResumeLosesBacklog, 1, 153),
+    (KnownFinding::WillTakenForLate, 1, 171),
+    (KnownFinding::RepeatIgnoresNoLocal, 1, 171),
+    (KnownFinding::MoveRepeatsInShare, 3, 111),
     (KnownFinding::SlipLosesIntegrationBacklog, 1, 2),
     (KnownFinding::CountIncludesExpired, 1, 2),
-    (KnownFinding::RestoreReusesIdentifier, 1, 2),
-    (KnownFinding::CountOmitsRetries, 1, 2),
-    (KnownFinding::RetryAtTwoNodesRepeats, 3, 2),
-    (KnownFinding::DrainedNodesCountAsSpare, 3, 2),
+    (KnownFinding::RestoreReusesIdentifier, 1, 67),
+    (KnownFinding::CountOmitsRetries, 1, 171),
+    (KnownFinding::RetryAtTwoNodesRepeats, 3, 81),
+    (KnownFinding::DrainedNodesCountAsSpare, 3, 83),
 ];
 /// Simulations for each known finding, at most.
 const SEEDS_MAX: u64 = 200;
