@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 
 use super::questions::serving_hosts;
 use crate::sim::exchange::{ApiRequest, ApiResponse, Exchange};
+use crate::sim::host::Presence;
 use crate::sim::ledger::Condition;
 use crate::sim::world::World;
 
@@ -193,6 +194,11 @@ impl Commands {
         let is_due = world.now() >= running.deadline;
         let Some((exchange, host)) = running.open.take_if(|(exchange, _)| exchange.has_ended() || is_due)
         else {
+            let has_lost_its_node =
+                running.command.host.is_some_and(|host| world.hosts[host].presence == Presence::Lost);
+            if has_lost_its_node {
+                return false;
+            }
             if is_due {
                 self.begin_step(world, running);
             }

@@ -29,7 +29,7 @@ use crate::sim::world::World;
 
 /// Longest time of the traffic before the backup, and between the backup and the loss, in microseconds.
 const TRAFFIC_MICROS_MAX: u64 = 600_000;
-/// Requests for one group, at most. Only some nodes have it.
+/// Requests for one group, at most. A replica may be moving.
 const ATTEMPTS_MAX: usize = 50;
 /// The parts in the order of `holdfast backup`, each with its name in a path.
 const PARTS: [(BackupPart, &str); 3] =
@@ -123,9 +123,13 @@ fn back_up(world: &mut World) -> Option<Vec<Vec<u8>>> {
     Some(streams)
 }
 
-/// Asks any node, after it has done what the thread of a real backup asks its hub for.
+/// Asks any node with a replica, after it has done what the thread of a real backup asks its hub for.
 fn copy_group(world: &mut World, group: holdfast_log::GroupId, request: &ApiRequest) -> Option<Vec<u8>> {
-    let hosts = serving_hosts(world);
+    let mut hosts = serving_hosts(world);
+    // A node without a replica would let seconds of traffic pass before it says so.
+    hosts.retain(|host| {
+        world.hosts[*host].node.as_ref().is_some_and(|node| node.reader.bounds(group).is_some())
+    });
     let host = *hosts.get(world.seed.below(hosts.len().max(1) as u64) as usize)?;
     let (reply, mut answer) = oneshot::channel();
     world.hosts[host].node.as_ref()?.ask(Query::Backup(BackupQuery::CatchUp { groups: vec![group], reply }));
