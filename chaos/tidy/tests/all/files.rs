@@ -52,3 +52,14 @@ fn no_file_names_a_path_of_a_developers_machine() {
     }
     none(faults);
 }
+
+/// A simulation moves only the clock of the runtime. With another one, the speed of the machine would change its course.
+#[test]
+fn the_admin_api_and_the_runner_read_the_clock_of_their_runtime() {
+    let is_simulated =
+        |path: &str| path.starts_with("node/admin/src/") || path.starts_with("node/runner/src/");
+    let names_instant = |line: &str| line.contains("std::time::") && line.contains("Instant");
+    let sources = rust().into_iter().filter(|source| is_simulated(&source.path) && !source.is_test());
+    let faults = sources.filter(|source| source.shipped().lines().any(names_instant));
+    none(faults.map(|source| format!("{}: use tokio::time::Instant", source.path)).collect());
+}
