@@ -5,6 +5,7 @@ use std::path::Path;
 
 use holdfast_node_access::ANONYMOUS_ROLE;
 use holdfast_node_api::answer::Cluster;
+use holdfast_node_api::harm::Ask;
 use holdfast_node_import::{AccessPlan, ImportFailed, Source, User, mosquitto, tbmq};
 use holdfast_node_state::access::AccessKind;
 use serde_json::{Value, json};
@@ -106,13 +107,21 @@ fn confirm(api: &ApiClient, plan: &AccessPlan) -> Result<ApiClient, CallError> {
         .users
         .chunks(CHECKED_USERS_MAX)
         .map(|users| (Method::POST, "access/import".to_owned(), lines(users)));
+    // One yes is for all, so it is asked for the harm that most have to agree to.
+    let mut worst = None;
     for (method, path, body) in roles.chain(users) {
         let harm = api.harm_of(&method, &path, Some(&body))?;
         if harm.needs_confirmation {
-            print_harm(&harm);
-            api.confirm("Import all the same?")?;
+            worst = Some(harm);
             break;
         }
+        if harm.ask == Ask::AnyPerson && !harm.is_none() {
+            worst.get_or_insert(harm);
+        }
+    }
+    if let Some(harm) = worst {
+        print_harm(&harm);
+        api.confirm_harm(&harm, "Import all the same?")?;
     }
     Ok(api.confirmed())
 }

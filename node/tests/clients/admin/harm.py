@@ -64,6 +64,11 @@ def test_with_many_connections_a_removal_asks_and_disabling_does_not(node):
     code, shown = on_a_terminal(node, b"y\n", "user", "roles", "fleet", "tenant")
     assert code == 0 and "harm: disconnects 10 clients" in shown and "y/N" in shown
     assert {client.end() for client in clients} == {0x87}
+    clients = [enter(node, f"pump-{number}", ("fleet", "any")) for number in range(10)]
+    file = node.directory / "users.csv"
+    file.write_text("user_id,password,is_superuser\nfleet,another,false\n")
+    code, shown = on_a_terminal(node, b"\n", "import", "emqx", "--users", file)
+    assert code == 1 and "harm: disconnects 10 clients" in shown and "Import all the same? [y/N]" in shown
     for command in (["block", "add", "pattern", "pump-.*"], ["user", "disable", "fleet"]):
         call(node, "DELETE", "access/blocks/pattern/pump-.*")
         clients = [enter(node, f"pump-{number}", ("fleet", "any")) for number in range(10)]
