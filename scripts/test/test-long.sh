@@ -45,7 +45,8 @@ run_step() {
             scripts/test/differential.sh "seed=$((seed + 100))" --scripts 2000 --nodes 3
         ;;
     soak) scripts/test/clients.sh program node/tests/bench/soak.py --seconds "${SOAK_SECONDS:-360}" ;;
-    upgrade) scripts/test/upgrade-test.sh ;;
+    # Only 0.6.0 has the leaks that show that their search can fail, and needs a stop of all nodes.
+    upgrade) scripts/test/upgrade-test.sh 559e63f0 7d4bb589 ;;
     fuzz) scripts/setup/tools.sh fuzz && scripts/test/fuzz.sh "${FUZZ_SECONDS:-20}" ;;
     esac
 }
