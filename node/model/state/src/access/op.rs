@@ -178,7 +178,7 @@ pub struct AuditRecord {
     pub actions: Vec<AuditedAction>,
 }
 
-/// A change of one row. Nodes send each other its JSON form to ask for the harm.
+/// A change of one row.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct AuditedChange {
     /// Kind of the row.
