@@ -57,7 +57,8 @@ fn ask_waiting(world: &mut World, facts: &SubscriberFacts) -> Option<u64> {
         }
     };
     let sent = shown["unacknowledged"].as_u64().unwrap_or(0);
-    Some(shown["waiting"].as_u64()? + sent).filter(|_| shown["waiting_is_more"] != true)
+    let is_exact = shown["waiting_is_more"] != true;
+    is_exact.then_some(shown["waiting"].as_u64()? + sent)
 }
 
 fn ask_harm(world: &mut World, facts: &SubscriberFacts) -> Option<u64> {
