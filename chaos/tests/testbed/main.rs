@@ -11,7 +11,6 @@ mod operation;
 mod rules;
 mod wiring;
 
-#[allow(dead_code, reason = "the tests that use the rest are still in Python")]
 mod helpers;
 
 // Simulations allocate much, and this `malloc` is faster than that of the C library.

@@ -69,10 +69,6 @@ impl Target {
         self.server.borrow_mut().http.stop(&self.cluster.testbed().targets);
     }
 
-    pub(crate) fn start(&self) {
-        self.cluster.testbed().targets.listen(&self.host);
-    }
-
     /// All requests so far, from their arrival on.
     pub(crate) fn requests(&self) -> Vec<TargetRequest> {
         self.server.borrow().requests.clone()
