@@ -176,6 +176,7 @@ impl Fixture {
             Obstacle::Forbidden => {
                 let files = FileAccess {
                     acl: Some(parse_acl_file("topic read other\n").unwrap()),
+                    replay_users: vec!["*".into()],
                     ..FileAccess::default()
                 };
                 let policy = Arc::new(Policy::new(Arc::new(files), Default::default()));
