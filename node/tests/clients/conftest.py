@@ -18,11 +18,12 @@ if "CARGO_TARGET_DIR" in os.environ:
 collect_ignore = ["conftest.py", "helpers", "applications/home_assistant.py", "applications/zigbee2mqtt.py"]
 
 import tools  # noqa: E402
-from broker import Broker  # noqa: E402
+from broker import Broker, started  # noqa: E402
 from client import Client  # noqa: E402
 from raw import CONNACK, HOUR, Raw, connect as connect_packet  # noqa: E402
 from result_lines import ResultLines  # noqa: E402
 from run_times import pytest_collection_modifyitems, pytest_runtest_protocol  # noqa: E402, F401
+from tab import chromium  # noqa: E402
 
 numbers = itertools.count(1)
 
@@ -43,19 +44,15 @@ def pytest_configure(config):
 @pytest.fixture(scope="session")
 def shared(tmp_path_factory):
     """One broker for all tests that do not stop it. Tests keep apart by names: see `name`."""
-    broker = Broker(tmp_path_factory.mktemp("broker"))
-    broker.start()
-    yield broker
-    broker.stop()
+    with started(Broker(tmp_path_factory.mktemp("broker"))) as broker:
+        yield broker
 
 
 @pytest.fixture
 def own(tmp_path):
     """A broker of the test's own: `kill`, `stop` and `start` keep its data directory and ports."""
-    broker = Broker(tmp_path)
-    broker.start()
-    yield broker
-    broker.stop()
+    with started(Broker(tmp_path)) as broker:
+        yield broker
 
 
 @pytest.fixture
@@ -108,6 +105,23 @@ def speak(raw, name):
         return socket
 
     return make
+
+
+@pytest.fixture(scope="module")
+def browser():
+    with chromium() as browser:
+        yield browser
+
+
+@pytest.fixture
+def faultless():
+    """Takes a tab of the console, and returns it. At the end of the test it is closed, and may not have had a fault."""
+    tabs = []
+    yield lambda tab: tabs.append(tab) or tab
+    faults = [fault for tab in tabs for fault in tab.faults]
+    for tab in tabs:
+        tab.context.close()
+    assert not faults
 
 
 @pytest.fixture

@@ -18,7 +18,7 @@ import tempfile
 import pytest
 import raw as mqtt
 from access_api import bearer
-from broker import Broker, binary, holdfast, until
+from broker import Broker, binary, holdfast, started, until
 from hosts import Network
 from http_target import Answer, HttpTarget
 from marked_site import JWT_KEY, MARK, Leak, Site, expect_no_mark, marks_in
@@ -257,8 +257,7 @@ def test_a_slip_at_the_start_of_a_node_with_files(tmp_path, monkeypatch, slip):
     (tmp_path / "acl").write_text("user ann\ntopic plant/#\n")
     node = Broker(tmp_path, config='access.password_file = "passwords"\n')
     node.environment = {"HOLDFAST_ACCESS_ACL_FILE": "acl"}
-    node.start()
-    try:
+    with started(node):
         client = mqtt.Raw(node, 5).send(mqtt.connect("ann", 5, login=("ann", "kelp and seaweed")))
         client.expect(mqtt.CONNACK)
         client.publish("plant/recipe", PAYLOAD, retain=True)
@@ -269,8 +268,6 @@ def test_a_slip_at_the_start_of_a_node_with_files(tmp_path, monkeypatch, slip):
         with pytest.raises(RuntimeError, match="--config holdfast.toml|did you mean HOLDFAST_ACCESS_ACL_FILE"):
             node.start()
             expect_no_mark(retained_at(node, None) + retained_at(node, ("bob", "kelp and seaweed")))
-    finally:
-        node.stop()
 
 
 def test_single_sign_on_by_an_address_that_nobody_has_verified(tmp_path):

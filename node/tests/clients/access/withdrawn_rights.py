@@ -2,13 +2,11 @@
 
 import http.client
 import json
-import os
-import pty
-import subprocess
 
 import pytest
 from access_api import EVERYTHING, add_user, administer, bearer, enter, findings, put, store
-from broker import binary, call
+from broker import call
+from changes import on_a_terminal
 from integration_api import running_cluster
 
 pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(300)]
@@ -51,16 +49,6 @@ def test_streams_on_all_nodes_end_with_their_token_or_login(tmp_path):
             tunnel.sock.sendall(b"\x89\x80\0\0\0\0")
             assert b"secret" not in live.read() and not tunnel.sock.recv(1000).startswith(b"\x8a")
             assert b"health" in rates.read()
-
-
-def on_a_terminal(node, typed, *arguments):
-    outer, inner = pty.openpty()
-    os.write(outer, typed)
-    code = subprocess.run([binary(), *arguments, "--http", node.http], stdin=inner, stdout=inner, stderr=inner).returncode
-    shown = os.read(outer, 10_000).decode()
-    os.close(outer)
-    os.close(inner)
-    return code, shown
 
 
 def test_a_command_on_a_terminal_asks_before_it_closes_many_connections(tmp_path):

@@ -8,7 +8,7 @@ import pty
 import subprocess
 
 import pytest
-from broker import Broker, binary, call, holdfast, until
+from broker import Broker, binary, call, holdfast, started, until
 
 from cluster import Cluster
 
@@ -87,27 +87,21 @@ def test_start_takes_ports_alone_and_names_the_variable_that_it_ignores(tmp_path
     node.http = node.cluster = "0"
     node.environment = {"HOLDFAST_IMAGE": "kelp", "HOLDFAST_MQTT_PORT": "tcp://127.0.0.1:1883",
                         "HOLDFAST_STORAGE_BYTES_MAX": "10GB"}
-    node.start()
-    try:
+    with started(node):
         assert all(address.startswith("127.0.0.1:") for address in node.listeners.values())
         assert "HOLDFAST_IMAGE is not a setting" in "".join(node.lines)
         assert holdfast("ready", "--http", node.http.partition(":")[2]) == "ready\n"
         [size] = [item for item in call(node, "GET", "settings")[1]["items"] if item["key"] == "storage.bytes_max"]
         assert size["values"][0]["value"] == "10GB"
-    finally:
-        node.stop()
 
 
 def test_only_a_node_without_users_warns_that_no_client_can_connect(tmp_path):
     (tmp_path / "restored").mkdir()
     first, restored = (Broker(path, config="allow_anonymous = false\n") for path in (tmp_path, tmp_path / "restored"))
-    first.start()
-    try:
+    with started(first):
         assert "no client can connect" in "".join(first.lines)
         holdfast("user", "add", "ann", "--http", first.http)
         holdfast("backup", "--out", restored.directory / "data", "--http", first.http)
-    finally:
-        first.stop()
     for node in (first, restored):
         node.lines.clear()
         node.start()

@@ -2,17 +2,14 @@
 
 import http.server
 import json
-import os
-import pty
-import subprocess
 import threading
 import types
 import urllib.request
 
 import pytest
 from access_api import attempt, enter, put
-from broker import binary, call, until
-from changes import ROLES, device, harm, ready, run, users
+from broker import call, until
+from changes import ROLES, device, harm, on_a_terminal, ready, run, users
 from integration_api import publish_all, running
 from kafka_clients import LISTENER, put_view
 from kafka_wire import Wire
@@ -24,16 +21,6 @@ pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(300)
 def node(tmp_path):
     with running(tmp_path, LISTENER) as node:
         yield ready(node)
-
-
-def on_a_terminal(node, typed, *arguments):
-    outer, inner = pty.openpty()
-    os.write(outer, typed)
-    code = subprocess.run([binary(), *arguments, "--http", node.http], stdin=inner, stdout=inner, stderr=inner).returncode
-    shown = os.read(outer, 10_000).decode()
-    os.close(outer)
-    os.close(inner)
-    return code, shown
 
 
 def test_an_unchanged_file_names_whom_it_lets_in_again_and_only_apply_asks(node):

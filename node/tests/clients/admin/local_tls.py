@@ -4,7 +4,7 @@ import os
 import subprocess
 
 import pytest
-from broker import Broker, binary, holdfast, until
+from broker import Broker, binary, holdfast, started, until
 
 pytestmark = pytest.mark.usefixtures("holdfast_only")
 
@@ -24,10 +24,8 @@ def run(node, *arguments, cwd=None, **variables):
 
 @pytest.fixture
 def node(tmp_path):
-    node = Broker(tmp_path, config=settings(tmp_path / "own"))
-    node.start()
-    yield node
-    node.stop()
+    with started(Broker(tmp_path, config=settings(tmp_path / "own"))) as node:
+        yield node
 
 
 def test_commands_find_the_certificate_in_the_settings(node, tmp_path):

@@ -11,15 +11,9 @@ from farm import ADMIN, PASSWORD, make_sessions
 from http_target import HttpTarget
 from integration_api import TIME_LIMIT, Integration, publish, publish_all, running
 from reading import figures, hurry
-from tab import Tab, chromium, expect
+from tab import Tab, expect
 
 pytestmark = [TIME_LIMIT, pytest.mark.usefixtures("holdfast_only")]
-
-
-@pytest.fixture(scope="module")
-def browser():
-    with chromium() as browser:
-        yield browser
 
 
 @pytest.fixture(scope="module")
@@ -30,12 +24,8 @@ def node(tmp_path_factory):
 
 
 @pytest.fixture
-def tab(browser, node):
-    tab = hurry(Tab.of_operator(browser, node), 25)
-    yield tab
-    faults = list(tab.faults)
-    tab.context.close()
-    assert not faults
+def tab(browser, node, faultless):
+    return faultless(hurry(Tab.of_operator(browser, node), 25))
 
 
 def leave_session(node, client_id, topic):

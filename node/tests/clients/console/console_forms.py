@@ -8,30 +8,21 @@ from broker import call, until
 from database_servers import PASSWORD, Postgres
 from http_target import HttpTarget
 from integration_api import TIME_LIMIT
-from tab import Tab, chromium, expect
+from tab import Tab, expect
 from target_node import TargetNode
 
 pytestmark = [TIME_LIMIT, pytest.mark.usefixtures("holdfast_only")]
 
 
 @pytest.fixture(scope="module")
-def started(tmp_path_factory):
-    with TargetNode(tmp_path_factory.mktemp("forms"), {"db": PASSWORD, "token": "t0k"}) as node, chromium() as browser:
-        yield node, browser
+def node(tmp_path_factory):
+    with TargetNode(tmp_path_factory.mktemp("forms"), {"db": PASSWORD, "token": "t0k"}) as node:
+        yield node
 
 
 @pytest.fixture
-def node(started):
-    return started[0]
-
-
-@pytest.fixture
-def tab(started, node):
-    tab = Tab.of_operator(started[1], node)
-    yield tab
-    faults = list(tab.faults)
-    tab.context.close()
-    assert not faults
+def tab(browser, node, faultless):
+    return faultless(Tab.of_operator(browser, node))
 
 
 def test_a_database_is_tested_and_saved_as_target_and_as_provider(tab, node):

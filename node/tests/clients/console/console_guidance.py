@@ -8,10 +8,10 @@ import time
 
 import pytest
 from access_api import add_user, allow_anonymous, enter
-from broker import Broker, call, holdfast, until
+from broker import Broker, call, holdfast, started, until
 from http_target import HttpTarget
 from integration_api import TIME_LIMIT, publish_all, running
-from tab import Tab, chromium, expect
+from tab import Tab, expect
 from target_node import TargetNode
 
 from cluster import Cluster
@@ -21,30 +21,14 @@ PHONE = {"width": 390, "height": 844}
 
 
 @pytest.fixture(scope="module")
-def browser():
-    with chromium() as browser:
-        yield browser
-
-
-@pytest.fixture(scope="module")
 def node(tmp_path_factory):
     with TargetNode(tmp_path_factory.mktemp("guidance"), {"db": "secret"}) as node:
         yield node
 
 
 @pytest.fixture
-def tab_of(browser):
-    tabs = []
-
-    def make(node, **options):
-        tabs.append(Tab.of_operator(browser, node, **options))
-        return tabs[-1]
-
-    yield make
-    faults = [fault for tab in tabs for fault in tab.faults]
-    for tab in tabs:
-        tab.context.close()
-    assert not faults
+def tab_of(browser, faultless):
+    return lambda node, **options: faultless(Tab.of_operator(browser, node, **options))
 
 
 def event(kind, detail, seconds_ago, **fields):
@@ -145,8 +129,7 @@ def test_commands_have_a_login_once_the_cluster_refuses_anonymous_clients(tab_of
 def test_commands_follow_allow_anonymous_and_the_setting_of_a_listener(tab_of, tmp_path, is_allowed):
     node = Broker(tmp_path, config=f"""allow_anonymous = {json.dumps(is_allowed)}
         listener.other = {{ kind = "mqtt", address = "127.0.0.1:0", allow_anonymous = {json.dumps(not is_allowed)} }}""")
-    node.start()
-    try:
+    with started(node):
         allow_anonymous(node)
         login, tab = add_user(node, "pump"), tab_of(node).open("connect")
         for listener in call(node, "GET", "listeners")[1]["nodes"][0]["listeners"]:
@@ -155,8 +138,6 @@ def test_commands_follow_allow_anonymous_and_the_setting_of_a_listener(tab_of, t
             command = tab.page.locator("#example").inner_text().split("another terminal")[-1]
             assert ("-u USER" in command) == (is_allowed == (listener["name"] == "other"))
             subprocess.run(command.replace("USER", login[0]).replace("PASSWORD", login[1]), shell=True, check=True, timeout=60)
-    finally:
-        node.stop()
 
 
 def test_an_integration_shows_its_url_without_secrets(tab_of, node):

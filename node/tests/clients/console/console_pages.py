@@ -17,7 +17,7 @@ from http_target import HttpTarget
 from matrix import node as nodejs
 from reading import set_hidden
 from reverse_proxy import below_a_path
-from tab import PAGES, Tab, chromium, expect, quoted
+from tab import PAGES, Tab, expect, quoted
 from tools import installed
 
 pytestmark = pytest.mark.timeout(900)
@@ -38,25 +38,9 @@ def proxied(farm, tmp_path_factory):
         yield url
 
 
-@pytest.fixture(scope="module")
-def browser():
-    with chromium() as browser:
-        yield browser
-
-
 @pytest.fixture
-def new_tab(browser, farm):
-    tabs = []
-
-    def make(base=None, **options):
-        tabs.append(Tab(browser, base or farm.url(), **options))
-        return tabs[-1]
-
-    yield make
-    faults = [fault for tab in tabs for fault in tab.faults]
-    for tab in tabs:
-        tab.context.close()
-    assert not faults
+def new_tab(browser, farm, faultless):
+    return lambda base=None, **options: faultless(Tab(browser, base or farm.url(), **options))
 
 
 @pytest.fixture

@@ -10,7 +10,7 @@ import pytest
 from broker import until
 from farm import PASSWORD, Farm
 from reading import figures, hurry, lost_text, set_hidden
-from tab import PAGES, Tab, chromium, expect
+from tab import PAGES, Tab, expect
 
 pytestmark = [pytest.mark.timeout(900), pytest.mark.usefixtures("holdfast_only")]
 DESKTOP, PHONE = {"width": 1280, "height": 800}, {"width": 390, "height": 844}
@@ -35,25 +35,9 @@ def farm(tmp_path_factory):
         yield farm
 
 
-@pytest.fixture(scope="module")
-def browser():
-    with chromium() as browser:
-        yield browser
-
-
 @pytest.fixture
-def new_tab(browser, farm):
-    tabs = []
-
-    def make(**options):
-        tabs.append(Tab(browser, farm.url(), **{"viewport": DESKTOP, **options}))
-        return tabs[-1]
-
-    yield make
-    faults = [fault for tab in tabs for fault in tab.faults]
-    for tab in tabs:
-        tab.context.close()
-    assert not faults
+def new_tab(browser, farm, faultless):
+    return lambda **options: faultless(Tab(browser, farm.url(), **{"viewport": DESKTOP, **options}))
 
 
 def changes(farm, tab):

@@ -11,7 +11,7 @@ import urllib.parse
 
 import pytest
 from access_api import administer
-from broker import Broker, call, until
+from broker import Broker, call, started, until
 from database_servers import free_port
 from http_target import Answer, HttpTarget
 from integration_api import TIME_LIMIT
@@ -31,11 +31,8 @@ def with_sso(folder, issuer, settings=""):
         f'redirect_url = "http://{address}/"\nscopes = ["profile", "groups"]\nadmin_groups = ["it"]\nviewer_groups = ["shift"]\n'
         + settings))
     node.http = address
-    node.start()
-    try:
+    with started(node):
         yield node, administer(node)
-    finally:
-        node.stop()
 
 
 def test_groups_give_the_role_and_the_local_administrator_needs_no_provider(tmp_path):

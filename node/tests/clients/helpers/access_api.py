@@ -42,6 +42,14 @@ def enter(*arguments, **options):
     return client
 
 
+def durable(node, client_id):
+    return enter(node, client_id, durable=True)
+
+
+def leave(client):
+    client.send(b"\xe0\0").end()
+
+
 def store(client, topic, payload=b"x", **options):
     """The reason code of a publish at QoS 1."""
     return (client.send(mqtt.publish(topic, payload, 1, 1, version=5, **options)).expect(mqtt.PUBACK) + b"\0")[2]

@@ -29,6 +29,12 @@ def holdfast(*arguments):
     return subprocess.run([binary(), *map(str, arguments)], check=True, capture_output=True, text=True).stdout
 
 
+def run(node, *arguments):
+    """Exit code and all output of a command for this node."""
+    done = subprocess.run([binary(), *map(str, arguments), "--http", node.http], capture_output=True, text=True, check=False)
+    return done.returncode, done.stdout + done.stderr
+
+
 def until(ask, is_good=bool, seconds=WAIT_SECONDS):
     """Asks until the answer is good, and returns it."""
     began = time.monotonic()
@@ -52,6 +58,10 @@ def call(node, method, path, body=None, headers=None):
     return status, None if answer == "" else answer
 
 
+def view(node):
+    return call(node, "GET", "cluster")[1]
+
+
 def all_items(node, path):
     """The items of all pages of a list, whose path has a query. On a busy machine a page of the log may end anywhere."""
     items, cursor = [], ""
@@ -69,6 +79,15 @@ def reserve_port(port=0):
     reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
     reservation.bind(("127.0.0.1", port))
     return reservation
+
+
+@contextlib.contextmanager
+def started(broker):
+    broker.start()
+    try:
+        yield broker
+    finally:
+        broker.stop()
 
 
 class Broker:

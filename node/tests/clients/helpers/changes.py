@@ -1,6 +1,8 @@
 """Commands that change something, with the harm that they state."""
 
 import json
+import os
+import pty
 import subprocess
 import types
 
@@ -19,6 +21,16 @@ def run(node, *arguments, document=None):
     assert "harm" not in done.stdout
     harm = [line.removeprefix("harm: ") for line in done.stderr.splitlines() if line.startswith(("harm: ", "unknown harm: "))]
     return types.SimpleNamespace(code=done.returncode, out=done.stdout, errors=done.stderr, harm=harm)
+
+
+def on_a_terminal(node, typed, *arguments):
+    outer, inner = pty.openpty()
+    os.write(outer, typed)
+    code = subprocess.run([binary(), *arguments, "--http", node.http], stdin=inner, stdout=inner, stderr=inner).returncode
+    shown = os.read(outer, 10_000).decode()
+    os.close(outer)
+    os.close(inner)
+    return code, shown
 
 
 def harm(node, *arguments, **options):

@@ -3,13 +3,13 @@
 import collections
 import contextlib
 import re
-import socket
 import subprocess
 import types
 
 import raw as mqtt
 from access_api import attempt, store, subscribed
-from broker import MOSQUITTO, Broker, binary
+from broker import MOSQUITTO, Broker, binary, started
+from database_servers import free_port
 
 
 def run(*arguments):
@@ -24,12 +24,6 @@ def succeeds(*arguments):
     return text
 
 
-def free_port():
-    with socket.socket() as free:
-        free.bind(("127.0.0.1", 0))
-        return free.getsockname()[1]
-
-
 class SiteBroker(Broker):
     DATA = "node/data"
 
@@ -39,15 +33,6 @@ class SiteBroker(Broker):
     def _holdfast(self):
         settings = self.directory / "node/holdfast.toml"
         return [binary(), "start", "--config", settings, "--http", self.http, "--cluster", self.cluster, *self.arguments]
-
-
-@contextlib.contextmanager
-def started(broker):
-    broker.start()
-    try:
-        yield broker
-    finally:
-        broker.stop()
 
 
 class Site:

@@ -7,7 +7,7 @@ import os
 
 import pytest
 import raw as mqtt
-from broker import WAIT_SECONDS, Broker, call, until
+from broker import WAIT_SECONDS, Broker, call, started, until
 from cluster import Cluster
 from http_target import HttpTarget
 
@@ -57,15 +57,9 @@ class Integration:
         return self.wait(lambda status: counts.items() <= status["messages"].items() and not status["lag"]["messages"])
 
 
-@contextlib.contextmanager
 def running(directory, config=""):
     """A node that may call 127.0.0.1. `config` has further settings, with dotted keys."""
-    broker = Broker(directory, config=LOOPBACK + config)
-    broker.start()
-    try:
-        yield broker
-    finally:
-        broker.stop()
+    return started(Broker(directory, config=LOOPBACK + config))
 
 
 @contextlib.contextmanager

@@ -11,9 +11,9 @@ import sys
 import time
 
 import pytest
-from broker import call, until
+from broker import call, until, view
 from matrix import node as nodejs
-from ordered_traffic import is_placed, view
+from ordered_traffic import is_placed
 from tools import installed
 
 from cluster import Cluster

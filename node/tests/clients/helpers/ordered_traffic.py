@@ -9,7 +9,7 @@ import threading
 
 import raw as mqtt
 from access_api import enter, metric
-from broker import Broker, call, until
+from broker import Broker, until, view
 from integration_api import LOOPBACK
 from retained_order import take
 
@@ -43,10 +43,6 @@ def running_nodes(folder, count, ignore_replicas=False):
         for node in nodes:
             if node.process:
                 node.kill()
-
-
-def view(node):
-    return call(node, "GET", "cluster")[1]
 
 
 def is_placed(cluster, count):

@@ -3,7 +3,7 @@
 import os
 import time
 
-from access_api import add_user, enter, listener, put, store
+from access_api import add_user, enter, leave, listener, put, store
 from broker import Broker, call, until
 from integration_api import Integration
 from owed_messages import bury, receive
@@ -20,10 +20,6 @@ def node_in(directory):
     return Broker(directory, config=SESSIONS_STAY + (
         'partitions = 2\nsession_groups = 2\nallow_anonymous = true\nretention.bytes = "1MiB"\nmqtt.delayed_publish = true\n'
         '[listener.tenants]\nkind = "mqtt"\naddress = "127.0.0.1:0"\nsession_id = "${user}:${client_id}"\n'))
-
-
-def leave(client):
-    client.send(b"\xe0\0").expect_closed()
 
 
 def tenant(node, part, present):

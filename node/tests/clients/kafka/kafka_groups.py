@@ -10,7 +10,7 @@ import threading
 
 import pytest
 from access_api import findings, metric
-from broker import call, holdfast, until
+from broker import call, holdfast, until, view
 from integration_api import publish_all, running
 from kafka_clients import (
     FULL_SIZE,
@@ -25,7 +25,6 @@ from kafka_clients import (
     put_view,
 )
 from kafka_wire import Wire, advance
-from ordered_traffic import view
 from tools import installed
 
 pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(300)]

@@ -7,7 +7,7 @@ import time
 
 import pytest
 import raw as mqtt
-from access_api import enter, findings, metric, store
+from access_api import durable, enter, findings, metric, store
 from broker import Broker, call, until
 from kafka_clients import LISTENER, put_view
 from kafka_wire import Wire
@@ -18,18 +18,11 @@ pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(900)
 FULL_SIZE = "DISK_FULL_SIZE" in os.environ
 MIB = 1 << 20
 GAP = 'holdfast_messages_dropped_total{reason="retention_gap"}'
-ONE_HOUR = b"\x11\0\0\x0e\x10"
 QUOTA_EXCEEDED = 0x97
 DROP = 'retention.when_full = "drop_oldest"\n'
 SMALL = 'partitions = 2\nsession_groups = 2\nstorage.bytes_max = "40MiB"\nstorage.memtable_bytes = "1MiB"\n'
 LIMIT = 'storage.bytes_max = "128MiB"\n'
 PAYLOAD_BYTES = 10_000
-
-
-def durable(node, client_id):
-    client = mqtt.Raw(node, 5).send(mqtt.connect(client_id, 5, clean=False, keep_alive=0, props=ONE_HOUR))
-    assert client.expect(mqtt.CONNACK)[1] == 0
-    return client
 
 
 def forget(node, client_id, topic):

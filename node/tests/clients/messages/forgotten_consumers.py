@@ -6,27 +6,19 @@ import shlex
 import time
 
 import pytest
-from access_api import enter, findings
+from access_api import durable, enter, findings, leave
 from broker import call, holdfast, until
 from integration_api import running
-from raw import CONNACK, Raw, connect
 from tab import Tab, chromium, expect
 
 pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(300)]
 SMALL = 'partitions = 2\nsession_groups = 2\nstorage.bytes_max = "100MiB"\n'
-ONE_HOUR = b"\x11\0\0\x0e\x10"
 BYTES_PER_SECOND = 1_000_000
-
-
-def leave(node, client_id, topic_filter):
-    client = Raw(node, 5).send(connect(client_id, 5, clean=False, keep_alive=0, props=ONE_HOUR))
-    client.expect(CONNACK)
-    client.subscribe(topic_filter, 1).send(b"\xe0\0").end()
 
 
 def warning_about(node, client_id, topic_filter):
     """Leaves a session behind, and publishes for it until a finding has the command that ends it."""
-    leave(node, client_id, topic_filter)
+    leave(durable(node, client_id).subscribe(topic_filter, 1))
     publisher, chance, began = enter(node, ""), random.Random(1), time.monotonic()
     for number in range(400):
         time.sleep(max(0, began + number * 100_000 / BYTES_PER_SECOND - time.monotonic()))

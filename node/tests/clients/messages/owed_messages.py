@@ -5,7 +5,7 @@ import re
 
 import pytest
 import raw as mqtt
-from access_api import enter
+from access_api import durable, enter, leave
 from broker import call, holdfast, until
 from integration_api import running
 
@@ -15,17 +15,6 @@ pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(400)
 GROUPS = "partitions = 2\nsession_groups = 2\n"
 TIGHT = GROUPS + 'retention.bytes = "1MiB"\n'
 PICTURE = bytes(100_000)
-ONE_HOUR = b"\x11\0\0\x0e\x10"
-
-
-def durable(node, client_id):
-    client = mqtt.Raw(node, 5).send(mqtt.connect(client_id, 5, clean=False, keep_alive=0, props=ONE_HOUR))
-    assert client.expect(mqtt.CONNACK)[1] == 0
-    return client
-
-
-def leave(client):
-    client.send(b"\xe0\0").end()
 
 
 def usage(node):

@@ -6,7 +6,7 @@ import subprocess
 import pytest
 import raw as mqtt
 from access_api import enter
-from broker import Broker, call
+from broker import Broker, call, started
 
 from cluster import Cluster
 
@@ -127,8 +127,7 @@ def test_live_messages_go_on_while_a_partition_does_not_answer(tmp_path):
     cluster = Cluster(tmp_path)
     for one in cluster.nodes:
         one.config = "partitions = 6\nsession_groups = 1\nreplicas = 1\n"
-    cluster.start()
-    try:
+    with started(cluster):
         cluster.wait_for_preferred_leaders()
         views = {one: call(one, "GET", "cluster")[1] for one in cluster.nodes}
         node = next(one for one, view in views.items() if view["node_id"] == view["session_groups"][0]["leader"])
@@ -150,5 +149,3 @@ def test_live_messages_go_on_while_a_partition_does_not_answer(tmp_path):
         while topics:
             if (one := take(client)).retain:
                 topics.remove(one.topic)
-    finally:
-        cluster.stop()

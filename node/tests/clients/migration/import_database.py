@@ -5,9 +5,9 @@ import os
 
 import pytest
 import raw as mqtt
-from access_api import attempt, enter
-from broker import Broker, call, until
-from import_site import Site, SiteBroker, login, retained, run, started, succeeds
+from access_api import attempt, enter, leave
+from broker import Broker, call, started, until
+from import_site import Site, SiteBroker, login, retained, run, succeeds
 from joining import free_addresses
 
 pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(240)]
@@ -28,10 +28,6 @@ def durable(place, client_id, present=False, version=5):
     client = mqtt.Raw(place, version).send(mqtt.connect(client_id, version, False, props=mqtt.HOUR, login=login("ann")))
     assert client.expect(mqtt.CONNACK)[:2] == bytes([present, 0])
     return client
-
-
-def leave(client):
-    client.send(b"\xe0\0").end()
 
 
 def bob(place):

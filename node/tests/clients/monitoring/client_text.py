@@ -6,7 +6,7 @@ import urllib.parse
 
 import pytest
 from access_api import attempt, enter, put
-from broker import Broker, holdfast, until
+from broker import Broker, holdfast, started, until
 
 pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(300)]
 TEXT = "a\x1b]0;b\x07\x9b\u202e\nforged"
@@ -17,8 +17,7 @@ ACTS = re.compile("[\x00-\x09\x0b-\x1f\x7f-\x9f\u202e]|\nforged")
 def test_commands_and_the_log_show_control_characters(tmp_path):
     node = Broker(tmp_path, config="allow_anonymous = true\nmqtt.allow_control_characters = true")
     node.environment = {"HOLDFAST_LOG": "info,holdfast_node=debug"}
-    node.start()
-    try:
+    with started(node):
         enter(node, TEXT, durable=True).subscribe(TEXT, 1).close()
         enter(node, "publisher").publish(TEXT, TEXT.encode(), retain=True)
         for path in ("users", "blocks/user"):
@@ -29,6 +28,4 @@ def test_commands_and_the_log_show_control_characters(tmp_path):
             assert SHOWN in shown and not ACTS.search(shown), command
         shown = holdfast("user", "show", TEXT, "--http", node.http)
         assert json.loads(shown)["user"] == TEXT and not ACTS.search(shown)
-    finally:
-        node.stop()
     assert "forged" in "".join(node.lines) and not ACTS.search("".join(node.lines))

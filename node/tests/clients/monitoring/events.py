@@ -3,15 +3,14 @@
 import json
 
 import pytest
-from broker import Broker
+from broker import Broker, started
 
 pytestmark = pytest.mark.usefixtures("holdfast_only")
 
 
 def test_a_crash_loses_no_disconnect(tmp_path, connect, speak):
     broker = Broker(tmp_path, config='events.publish = ["disconnected"]')
-    broker.start()
-    try:
+    with started(broker):
         reader = connect("reader", broker, session=True)
         reader.subscribe("$events/client/pump", 1)
         reader.disconnect()
@@ -19,5 +18,3 @@ def test_a_crash_loses_no_disconnect(tmp_path, connect, speak):
         broker.restart()
         found = json.loads(connect("reader", broker, session=True).inbox.get(timeout=40).payload)
         assert (found["event"], found["client_id"], found["reason"]) == ("disconnected", "pump", "node_lost")
-    finally:
-        broker.stop()

@@ -8,7 +8,7 @@ import sys
 
 import pytest
 import raw as mqtt
-from broker import Broker, binary, call, holdfast, until
+from broker import Broker, binary, call, holdfast, started, until
 
 pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(400)]
 ROOT = pathlib.Path(__file__).parents[4]
@@ -38,8 +38,7 @@ def client(speak):
 
 def test_retention_waits_for_the_replay_of_a_lasting_session_and_ends_that_of_a_clean_one(tmp_path, client):
     node = Broker(tmp_path, config='partitions = 2\nretention.node_bytes = "1MiB"\n')
-    node.start()
-    try:
+    with started(node):
         publisher = client(node, "publisher")
         store(publisher, [f"t/{number}" for number in range(20)])
         topics = {one["partition"]: one["topic"] for one in call(node, "GET", "messages")[1]["items"]}
@@ -61,8 +60,6 @@ def test_retention_waits_for_the_replay_of_a_lasting_session_and_ends_that_of_a_
         assert (received[0], received[2][0]) == (mqtt.DISCONNECT, 0x97)
         lasting = client(node, "lasting", clean=False)
         assert [len(lasting.message().payload) for _ in range(51)] == [1] + [40_000] * 50
-    finally:
-        node.stop()
 
 
 def test_a_replay_gets_on_although_the_first_entries_are_more_than_a_page_may_read(own, client):
@@ -81,11 +78,8 @@ def test_a_certificate_that_ends_soon_needs_attention(tmp_path):
     subprocess.run(["openssl", "req", "-x509", "-newkey", "ed25519", "-nodes", "-days", "6", "-subj", "/CN=x", "-addext",
                     "subjectAltName=DNS:x", "-out", cert, "-keyout", key], check=True, capture_output=True)
     node = Broker(tmp_path, config=f'listeners.mqtts = "127.0.0.1:0"\ntls.cert = ["{cert}"]\ntls.key = ["{key}"]\n')
-    node.start()
-    try:
+    with started(node):
         until(lambda: "The certificate short.pem of node 1 ends in 5 days." in holdfast("status", "--http", node.http))
-    finally:
-        node.stop()
 
 
 def test_the_examples_of_the_documentation_work_as_written(own, client):

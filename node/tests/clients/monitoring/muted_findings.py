@@ -2,21 +2,15 @@
 
 import json
 import re
-import subprocess
 
 import pytest
 from access_api import findings, metric
-from broker import binary, call, holdfast, until
+from broker import call, holdfast, run, until
 from integration_api import running_cluster
 from tab import Tab, chromium, expect
 
 pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(300)]
 MUTED = 'holdfast_findings_muted{code="few_zones"}'
-
-
-def run(node, *arguments):
-    done = subprocess.run([binary(), *arguments, "--http", node.http], capture_output=True, text=True, check=False)
-    return done.returncode, done.stdout + done.stderr
 
 
 def test_a_muted_finding_passes_the_check_on_all_nodes_is_shown_and_comes_back(tmp_path):

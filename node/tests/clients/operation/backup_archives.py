@@ -13,7 +13,7 @@ import threading
 
 import pytest
 from access_api import enter, findings, metric
-from broker import Broker, binary, call, reserve_port, until
+from broker import Broker, binary, call, reserve_port, started, until
 from http_target import HttpTarget
 from integration_api import Integration, numbers, publish, publish_all, running
 from outages import settled
@@ -50,8 +50,7 @@ def fill(node, count=20, size=100):
 def expect_restored(directory, payloads):
     """Starts a node on `directory`/data, and returns its cluster id."""
     node = Broker(directory)
-    node.start()
-    try:
+    with started(node):
         client, found = enter(node, "reader", durable=True), []
         for _ in payloads:
             message = client.message()
@@ -59,8 +58,6 @@ def expect_restored(directory, payloads):
             found.append(message.payload)
         assert sorted(found) == sorted(payloads)
         return call(node, "GET", "cluster")[1]["cluster_id"]
-    finally:
-        node.stop()
 
 
 def contents(directory):

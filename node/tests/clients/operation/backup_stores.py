@@ -15,10 +15,10 @@ import time
 import pytest
 from access_api import enter
 from backup_archives import fill, run, succeed
-from broker import binary, until
+from broker import binary, until, view
 from integration_api import publish_all, running, sized
 from object_store import ObjectStore
-from outages import settled, view, voters
+from outages import settled, voters
 
 pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(300)]
 MIB = 1 << 20

@@ -15,7 +15,7 @@ import types
 import pytest
 import raw as mqtt
 from access_api import attempt, enter
-from broker import binary, call, holdfast, until
+from broker import binary, call, holdfast, run, until
 from outages import settled
 from tools import need, program
 
@@ -114,11 +114,6 @@ def newcomer_reaches_last_node(front, node):
     with contextlib.closing(enter(front, "")):
         listed = call(node, "GET", "clients?state=connected&limit=1000")[1]["items"]
         return any(one["node"] == 3 for one in listed)
-
-
-def run(node, *arguments):
-    done = subprocess.run([binary(), *map(str, arguments), "--http", node.http], capture_output=True, text=True, check=False)
-    return done.returncode, done.stdout + done.stderr
 
 
 @pytest.mark.parametrize("kind", ["haproxy", "nginx"])

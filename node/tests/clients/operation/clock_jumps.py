@@ -18,7 +18,7 @@ import time
 import pytest
 import raw as mqtt
 from access_api import EVERYTHING, administer, attempt, bearer, enter, put
-from broker import Broker, call, holdfast, until
+from broker import Broker, call, holdfast, started, until
 from http_target import HttpTarget
 from integration_api import LOOPBACK, Integration
 from kafka_clients import LISTENER, by_confluent, confluent, library, put_view
@@ -146,12 +146,9 @@ def test_a_jump_outlasts_a_restore(site, tmp_path):
     holdfast("backup", "--out", tmp_path / "data", "--http", first.http)
     restored = Broker(tmp_path, config=first.config)
     restored.environment = first.environment
-    restored.start()
-    try:
+    with started(restored):
         assert_date(restored, YEAR)
         assert_session_is_kept(restored)
-    finally:
-        restored.stop()
 
 
 @pytest.mark.parametrize("site", [1], indirect=True)

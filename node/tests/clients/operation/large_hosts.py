@@ -8,7 +8,7 @@ import subprocess
 import pytest
 import raw as mqtt
 from access_api import metric
-from broker import Broker, until
+from broker import Broker, started, until
 from raw import CONNACK, PUBACK, Raw
 
 MIB = 1 << 20
@@ -41,15 +41,6 @@ class Container(Broker):
     def _holdfast(self):
         script = 'mount --bind "$0" /sys/fs/cgroup && mount --bind "$0/own" /proc/$$/cgroup && exec "$@"'
         return [*NAMESPACES, "sh", "-c", script, str(self._cgroups), *super()._holdfast()]
-
-
-@contextlib.contextmanager
-def started(node):
-    node.start()
-    try:
-        yield node
-    finally:
-        node.stop()
 
 
 def enter(node, client_id):

@@ -6,9 +6,9 @@ import re
 import subprocess
 
 import pytest
-from broker import READY_SECONDS, binary, call, holdfast, until
+from broker import READY_SECONDS, binary, call, holdfast, until, view
 from hosts import Network
-from ordered_traffic import SETTINGS, is_placed, ordered_load, view
+from ordered_traffic import SETTINGS, is_placed, ordered_load
 
 from cluster import Cluster
 

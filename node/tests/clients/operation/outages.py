@@ -4,7 +4,7 @@ import contextlib
 
 import pytest
 from access_api import findings
-from broker import call, until
+from broker import call, until, view
 from shell import Shell
 
 from cluster import Cluster
@@ -17,10 +17,6 @@ class NodeShell(Shell):
 
     def start(self, line):
         return super().start(f"{line} --http {self.node.http}")
-
-
-def view(node):
-    return call(node, "GET", "cluster")[1]
 
 
 def voters(group):

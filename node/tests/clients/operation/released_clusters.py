@@ -12,7 +12,7 @@ import tempfile
 
 import pytest
 from access_api import EVERYTHING, attempt, enter, put, store
-from broker import Broker, call, holdfast, until
+from broker import Broker, call, holdfast, started, until, view
 from http_target import HttpTarget
 from integration_api import LOOPBACK, Integration
 from released_data import ARCHIVES, CONFIG, check, disk_with_clock, fill, pack, session, set_clocks_after
@@ -25,10 +25,6 @@ PART = "cluster"
 ORDERS = [b"%d" % number for number in range(5)]
 # The numbers of two nodes in a cluster of five.
 DRAINED, DEAD = 4, 5
-
-
-def view(node):
-    return call(node, "GET", "cluster")[1]
 
 
 def states(node):
@@ -104,11 +100,8 @@ def test_the_backup_of_a_cluster_of_a_release_is_restored(tmp_path, unpacked, co
     unpacked(commit)
     node = Broker(tmp_path / "restored", config=LOOPBACK + CONFIG)
     holdfast("restore", tmp_path / "backup", "--data-dir", node.directory / "data")
-    node.start()
-    try:
+    with started(node):
         check_restored(node)
-    finally:
-        node.stop()
 
 
 def test_a_majority_serves_without_a_drained_and_a_dead_member_and_both_can_return(unpacked):

@@ -22,8 +22,8 @@ import released_levels_15
 import released_levels_16
 import released_levels_17
 import released_levels_18
-from access_api import EVERYTHING, add_user, allow_anonymous, enter, findings, store
-from broker import Broker, binary, call, until
+from access_api import EVERYTHING, add_user, allow_anonymous, enter, findings, leave, store
+from broker import Broker, binary, call, started, until
 from slow_disk import PRELOAD_CC, Disk
 
 from cluster import Cluster
@@ -48,10 +48,6 @@ def session(node, client_id, present=False, **options):
     client = mqtt.Raw(node, 5).send(mqtt.connect(client_id, 5, False, 0, FOR_EVER, **options))
     assert client.expect(mqtt.CONNACK)[:2] == bytes([present, 0]), client_id
     return client
-
-
-def leave(client):
-    client.send(b"\xe0\0").expect_closed()
 
 
 def open_publish(part, dup):
@@ -189,13 +185,10 @@ def test_the_backup_archive_of_a_release_is_restored(tmp_path, unpack):
 def test_a_stored_deny_with_an_unknown_placeholder_denies_and_is_named(tmp_path, unpack):
     unpack("80d465c", tmp_path)
     node = Broker(tmp_path / "single")
-    node.start()
-    try:
+    with started(node):
         client = enter(node, "ann", ("ann", call(node, "PATCH", "access/users/ann", {"generate_password": True})[1]["password"]))
         assert [store(client, f"valves/{name}") for name in ("ann", "${username}", "bob")] == [0x87, 0x87, 0]
         assert findings(node)["role_ambiguous"]["subject"] == "ann"
-    finally:
-        node.stop()
 
 
 def test_a_kill_at_any_step_of_the_conversion_loses_nothing_and_changes_no_old_file(tmp_path, unpack):

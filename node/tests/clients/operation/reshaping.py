@@ -2,12 +2,11 @@
 
 import contextlib
 import json
-import subprocess
 
 import pytest
 import raw as mqtt
-from access_api import add_user, allow_anonymous, attempt, enter
-from broker import Broker, binary, call, holdfast, until
+from access_api import add_user, allow_anonymous, attempt, enter, leave
+from broker import Broker, call, holdfast, run, started, until
 from integration_api import publish_all
 from tab import Tab, chromium, expect
 
@@ -19,15 +18,8 @@ SETTINGS = "allow_anonymous = true\nmqtt.delayed_publish = true\n"
 
 @pytest.fixture
 def node(tmp_path):
-    node = Broker(tmp_path, config=SMALL + SETTINGS)
-    node.start()
-    yield node
-    node.stop()
-
-
-def run(node, *arguments):
-    done = subprocess.run([binary(), *arguments, "--http", node.http], capture_output=True, text=True, check=False)
-    return done.returncode, done.stdout + done.stderr
+    with started(Broker(tmp_path, config=SMALL + SETTINGS)) as node:
+        yield node
 
 
 def shape(node):
@@ -51,10 +43,6 @@ def reshape(nodes, *flags):
     for node in nodes:
         wait_until_serving(node)
     return text
-
-
-def leave(client):
-    client.send(b"\xe0\0").end()
 
 
 def subscribe_all(node):
@@ -106,15 +94,12 @@ def test_one_node_is_reshaped_twice_restarts_with_its_old_settings_and_is_restor
     copy.directory.mkdir()
     holdfast("backup", "--out", copy.directory / "data", "--http", node.http)
     node.restart()
-    copy.start()
-    try:
+    with started(copy):
         for one in (node, copy):
             assert attempt(one, "user", login)[1] == 0
             assert "later" in holdfast("delayed", "list", "--http", one.http)
             expect_rounds(one, 3)
             assert run(one, "status", "--check")[0] == 0
-    finally:
-        copy.stop()
 
 
 def test_a_dry_run_names_what_is_lost_and_wrong_numbers_change_nothing(node):

@@ -8,15 +8,15 @@ import struct
 import kafka_wire as kafka
 import pytest
 import raw as mqtt
-from access_api import enter
-from broker import call, holdfast, until
+from access_api import enter, leave
+from broker import call, holdfast, until, view
 from database_servers import Postgres
 from http_target import HttpTarget
 from integration_api import Integration, numbers, publish, running
 from integration_exactly_once import save as save_table
 from integration_republish import handled, outputs, save
 from kafka_clients import LISTENER, put_view
-from outages import settled, view, voters
+from outages import settled, voters
 from shell import Shell
 from slow_backup import delaying_proxy
 
@@ -32,10 +32,6 @@ def restored(backup, directory, config=""):
     with running(directory, config) as node:
         holdfast("integration", "resume", "--all", "--http", node.http)
         yield node
-
-
-def leave(client):
-    client.send(mqtt.packet(0xE0, b"")).end()
 
 
 def receive(node, client_id, owed):

@@ -9,8 +9,8 @@ import threading
 import pytest
 import raw as mqtt
 from access_api import enter
-from broker import Broker, until
-from outages import settled, view, voters
+from broker import Broker, until, view
+from outages import settled, voters
 from shell import Shell
 
 pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(300)]
