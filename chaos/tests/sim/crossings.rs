@@ -76,3 +76,10 @@ fn a_leader_that_still_copies_its_history_takes_no_owed_message_for_deleted() {
     let violations = sim.run().violations;
     assert!(violations.is_empty(), "{}\n{}", sim.rerun_command(), violations.join("\n"));
 }
+
+#[test]
+fn a_message_in_the_first_step_of_a_round_of_truth_is_not_taken_for_a_retry() {
+    let sim = Sim { scenario: Scenario::Crossings, ..Sim::new(270_110_049, 1) };
+    let violations = sim.run().violations;
+    assert!(violations.is_empty(), "{}\n{}", sim.rerun_command(), violations.join("\n"));
+}

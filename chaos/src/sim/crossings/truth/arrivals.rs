@@ -26,7 +26,7 @@ impl Round<'_> {
     }
 
     fn events(&self) -> impl Iterator<Item = &EventKind> {
-        self.history.events.iter().rev().take_while(|event| event.at > self.began).map(|event| &event.kind)
+        self.history.events.iter().rev().take_while(|event| event.at >= self.began).map(|event| &event.kind)
     }
 
     fn arrivals(&self) -> impl Iterator<Item = &Arrival> {
@@ -59,7 +59,7 @@ impl Round<'_> {
 
     /// The last message of this round on a topic, if its publisher saw that no other one can be stored behind it.
     pub(super) fn last_on(history: &History, topic: u16, since: Duration) -> Option<Message> {
-        let events = history.events.iter().rev().take_while(|event| event.at > since);
+        let events = history.events.iter().rev().take_while(|event| event.at >= since);
         let mut on_topic = events.filter_map(|event| match event.kind {
             EventKind::Sent(message) | EventKind::Acked(message) if message.topic == topic => {
                 Some((message, event))
