@@ -23,7 +23,6 @@ from client import Client  # noqa: E402
 from raw import CONNACK, HOUR, Raw, connect as connect_packet  # noqa: E402
 from result_lines import ResultLines  # noqa: E402
 from run_times import pytest_collection_modifyitems, pytest_runtest_protocol  # noqa: E402, F401
-from tab import chromium  # noqa: E402
 
 numbers = itertools.count(1)
 
@@ -109,6 +108,9 @@ def speak(raw, name):
 
 @pytest.fixture(scope="module")
 def browser():
+    # The tests of the runner use this file without the folder of that module.
+    from tab import chromium
+
     with chromium() as browser:
         yield browser
 
