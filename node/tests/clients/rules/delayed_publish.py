@@ -50,7 +50,7 @@ def quarter_of_an_hour_later(directory):
 
 def test_an_operator_lists_and_cancels_messages_with_the_commands_and_the_console(own):
     for number in range(4):
-        command(own, "publish", f"$delayed/{900 - number}/t/{number}", "<b>\x1b" * (number % 2) + "<i>off")
+        command(own, "publish", f"$delayed/{900 - 100 * number}/t/{number}", "<b>\x1b" * (number % 2) + "<i>off")
     listed = waiting(own, "t/#")
     assert [item["topic"] for item in listed] == ["t/3", "t/2", "t/1", "t/0"]
     assert "\x1b" not in command(own, "delayed", "list")
