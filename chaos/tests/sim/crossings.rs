@@ -34,12 +34,15 @@ const SEEDS_MAX: u64 = 200;
 #[test]
 fn simulations_still_find_each_known_finding() {
     let mut found = BTreeSet::new();
+    let mut counted = BTreeSet::new();
     for &(kind, nodes, first_seed) in KNOWN_FINDINGS {
         let mut seeds = [first_seed].into_iter().chain(1..=SEEDS_MAX);
         while !found.contains(&kind)
             && let Some(seed) = seeds.next()
         {
-            let known = Sim { scenario: Scenario::Crossings, ..Sim::new(seed, nodes) }.run().known;
+            let sim = Sim { scenario: Scenario::Crossings, ..Sim::new(seed, nodes) };
+            let Outcome { known, fault_counts, .. } = sim.run();
+            counted.extend(fault_counts.into_keys());
             for new in known.into_keys().filter(|kind| found.insert(*kind)) {
                 eprintln!("(KnownFinding::{new:?}, {nodes}, {seed}),");
             }
@@ -47,6 +50,10 @@ fn simulations_still_find_each_known_finding() {
     }
     let missed: Vec<_> = KnownFinding::ALL.iter().filter(|(kind, _)| !found.contains(kind)).collect();
     assert!(missed.is_empty(), "delete a kind whose fault is mended, and give a new one a seed: {missed:?}");
+    // The oracle of truth passes over an answer that it cannot read, as after a renamed field.
+    for statements in ["counts of waiting messages", "harms", "traces"] {
+        assert!(counted.contains(&*format!("{statements} that were judged")), "no {statements} were judged");
+    }
 }
 
 #[test]

@@ -228,9 +228,16 @@ impl Recipient<'_> {
     }
 
     /// Whether a message is delayed, and its publisher may have been under a condition when it was due. Its permission is checked
-    /// again then.
+    /// again then, once for all recipients.
     fn was_delayed_under(&self, of: ConditionOf, owed: Owed) -> bool {
-        self.publisher(owed.message).name == DELAYER && self.may_hold_since(of(DELAYER.to_owned()), owed.sent)
+        self.publisher(owed.message).name == DELAYER
+            && self.may_hold_since(of(DELAYER.to_owned()), owed.sent)
+            && !self.has_reached_anybody(owed.message)
+    }
+
+    fn has_reached_anybody(&self, message: Message) -> bool {
+        let mut kinds = self.history.events.iter().map(|event| &event.kind);
+        kinds.any(|kind| matches!(kind, EventKind::Delivered { message: other, .. } if *other == message))
     }
 
     /// Whether a subscriber was under a condition while a message may have waited for it.

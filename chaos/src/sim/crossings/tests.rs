@@ -158,6 +158,17 @@ fn a_delayed_message_ends_with_the_permission_of_its_publisher_only_after_a_yes(
 }
 
 #[test]
+fn a_delayed_message_that_has_reached_one_subscriber_is_owed_to_all() {
+    let mut history = history(None, &[DELAYED]);
+    history.subscribers.push(SubscriberFacts { name: "other".to_owned(), ..history.subscribers[0].clone() });
+    let mut ledger = Ledger::default();
+    ledger.begin(Condition::Withdrawn(DELAYER.to_owned()), second(20));
+    assert!(balances(&history, &ledger));
+    deliver(&mut history, DELAYED);
+    assert_eq!(kinds(&history, &ledger), [None]);
+}
+
+#[test]
 fn under_a_policy_neither_a_refusal_nor_a_lost_permission_replaces_the_dead_letter() {
     let history = history(Some(SHARE), &[MESSAGE]);
     let mut ledger = Ledger::default();

@@ -38,9 +38,10 @@ impl Round<'_> {
         self.arrivals().filter(move |arrival| arrival.receiver == receiver && arrival.at >= self.returned)
     }
 
-    /// Whether a message was published in this round, and is no dead letter of an earlier time.
-    pub(super) fn is_new(&self, message: Message) -> bool {
-        self.events().any(|kind| *kind == EventKind::Sent(message))
+    /// Whether a message was published before this round, and has been a dead letter of the receiver.
+    pub(super) fn is_retry(&self, receiver: &str, message: Message) -> bool {
+        let is_letter = self.ledger.job(receiver, message).is_some_and(|job| job.dead_letters > 0);
+        is_letter && self.events().all(|kind| *kind != EventKind::Sent(message))
     }
 
     /// The messages of this round for a receiver that have expired before its return.

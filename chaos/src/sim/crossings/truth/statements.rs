@@ -104,8 +104,8 @@ impl Statement {
     fn judge_count(&self, round: &Round<'_>, what: &str, stated: u64) -> Option<Finding> {
         let backlog = || round.backlog_of(&self.receiver);
         let arrived = backlog().count();
-        let retried =
-            backlog().filter(|one| one.message.is_some_and(|message| !round.is_new(message))).count();
+        let messages = backlog().filter_map(|arrival| arrival.message);
+        let retried = messages.filter(|message| round.is_retry(&self.receiver, *message)).count();
         let expired = round.expired_for(&self.receiver);
         let kind = match stated as usize {
             stated if stated == arrived => return None,
