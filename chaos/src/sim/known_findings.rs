@@ -21,10 +21,6 @@ pub enum KnownFinding {
     BridgeStuckAtForbidden,
     /// Retention deletes the backlog of a connected session that was resumed with a Session Expiry Interval of 0.
     ResumeLosesBacklog,
-    /// A retained will is not retained, because another client has published to its topic while its connection was open.
-    WillTakenForLate,
-    /// The retained value that is repeated behind a late will reaches its own publisher in spite of No Local.
-    RepeatIgnoresNoLocal,
     /// The planned move of a dispatcher delivers messages to its shared subscription again.
     MoveRepeatsInShare,
     /// An integration that drops its dead letters gets a condition that fails on its backlog, and nobody is asked.
@@ -51,8 +47,6 @@ impl KnownFinding {
         (Self::ShareDropsTooLarge, "share-drops-too-large"),
         (Self::BridgeStuckAtForbidden, "bridge-stuck-at-forbidden"),
         (Self::ResumeLosesBacklog, "resume-loses-backlog"),
-        (Self::WillTakenForLate, "will-taken-for-late"),
-        (Self::RepeatIgnoresNoLocal, "repeat-ignores-no-local"),
         (Self::MoveRepeatsInShare, "move-repeats-in-share"),
         (Self::SlipLosesIntegrationBacklog, "slip-loses-integration-backlog"),
         (Self::RetryAtTwoNodesRepeats, "retry-at-two-nodes-repeats"),

@@ -18,8 +18,6 @@ const KNOWN_FINDINGS: &[(KnownFinding, u8, u64)] = &[
     (KnownFinding::ShareDropsTooLarge, 1, 159),
     (KnownFinding::BridgeStuckAtForbidden, 1, 153),
     (KnownFinding::ResumeLosesBacklog, 1, 153),
-    (KnownFinding::WillTakenForLate, 1, 171),
-    (KnownFinding::RepeatIgnoresNoLocal, 1, 171),
     (KnownFinding::MoveRepeatsInShare, 3, 111),
     (KnownFinding::SlipLosesIntegrationBacklog, 1, 2),
     (KnownFinding::CountIncludesExpired, 1, 2),

@@ -90,6 +90,8 @@ const FOUND_AT_ONCE: &[Planted] = &[
     (Fault::FloorIgnoresLetters, "books_balance", 1, 27),
     (Fault::ForgetKeepsSession, "it was given up with the session", 1, 9),
     (Fault::MemberStaysOut, "heals", 1, 10),
+    (Fault::WillTakenForLate, "retained_state", 1, 171),
+    (Fault::RepeatIgnoresNoLocal, "it has No Local", 1, 171),
     (Fault::AckBeforeSync, "history_agrees", 1, 14),
     (Fault::ForgetTokens, "replay_agrees", 3, 1),
     (Fault::StartNotAdded, "backlog_agrees", 1, 68),
@@ -128,6 +130,8 @@ fn scenario_of(fault: Fault) -> Scenario {
         | Fault::AcknowledgeDenied
         | Fault::RuleDropsRefused
         | Fault::FloorIgnoresLetters
+        | Fault::WillTakenForLate
+        | Fault::RepeatIgnoresNoLocal
         | Fault::ForgetKeepsSession => Scenario::Crossings,
         _ => Scenario::Standard,
     }

@@ -69,7 +69,7 @@ pub(super) fn check(history: &History, ledger: &Ledger) -> Vec<(&'static str, Fi
         ("heals", heals::check(history, ledger)),
         ("books_balance", books_balance::check(history, ledger)),
         ("retained_state", retained_state::check(history, ledger)),
-        ("unwanted", unwanted::check(history, ledger)),
+        ("unwanted", unwanted::check(history)),
         ("planned_move", planned_move::check(history, ledger)),
         ("truth", ledger.untruths.clone()),
     ];

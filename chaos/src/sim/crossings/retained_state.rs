@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::books_balance::repeated;
 use crate::sim::features::{ERASER, REFUSED_TOPIC, RULED};
-use crate::sim::known_findings::{Finding, KnownFinding};
+use crate::sim::known_findings::Finding;
 use crate::sim::ledger::{Condition, Ledger};
 use holdfast_chaos_checkers::history::{EventKind, History, Message};
 
@@ -44,14 +44,13 @@ pub(super) fn check(history: &History, ledger: &Ledger) -> Vec<Finding> {
     let judge = |(topic, writes): (&u16, &Vec<Write>)| {
         let found = read.get(topic).copied();
         let describe = |value: Value| value.map_or("nothing".to_owned(), |message| history.describe(message));
-        (!allows(writes, found)).then(|| Finding {
-            witness: format!(
+        (!allows(writes, found)).then(|| {
+            Finding::unknown(format!(
                 "{} retains {}; the last write is {}",
                 history.topics[usize::from(*topic)],
                 describe(found),
                 describe(last_certain(writes).map(|write| write.message))
-            ),
-            kind: diagnose(history, ledger, writes, found),
+            ))
         })
     };
     topics.iter().filter_map(judge).collect()
@@ -69,21 +68,6 @@ fn allows(writes: &[Write], value: Value) -> bool {
         Some(message) => candidates.any(|write| write.message == message),
         None => last_begin.is_none() || candidates.any(|write| write.may_clear),
     }
-}
-
-/// The known fault that explains a wrong value.
-fn diagnose(history: &History, ledger: &Ledger, writes: &[Write], found: Value) -> Option<KnownFinding> {
-    let stayed = writes.iter().find(|write| Some(write.message) == found)?;
-    if history.publishers[usize::from(stayed.message.publisher)].will {
-        return None;
-    }
-    let was_connected_before =
-        |will: Message| history.sent(will).is_some_and(|connected| connected < stayed.end);
-    let mut others = writes.to_vec();
-    others.retain(|write| {
-        !(ledger.timely_wills.contains(&write.message) && was_connected_before(write.message))
-    });
-    allows(&others, found).then_some(KnownFinding::WillTakenForLate)
 }
 
 /// The retained messages and deletions. One that has no acknowledgement may have been stored at any time.

@@ -305,12 +305,12 @@ fn a_timely_will_replaces_what_another_client_has_published_during_its_connectio
     assert_eq!(kinds_after_reading(&history, &ledger, Some(NEXT)), [], "a fault may have made it late");
     ledger.timely_wills.insert(WILL);
     assert_eq!(kinds_after_reading(&history, &ledger, Some(WILL)), []);
-    assert_eq!(kinds_after_reading(&history, &ledger, Some(NEXT)), [Some(KnownFinding::WillTakenForLate)]);
+    assert_eq!(kinds_after_reading(&history, &ledger, Some(NEXT)), [None]);
     assert_eq!(kinds_after_reading(&history, &ledger, Some(MESSAGE)), [None]);
 }
 
 #[test]
-fn an_own_message_is_a_known_finding_only_behind_a_will_and_a_forbidden_one_never() {
+fn an_own_message_is_unwanted_also_behind_a_will_and_so_is_a_forbidden_one() {
     let ledger = Ledger::default();
     let mut history = retaining(history(None, &[MESSAGE]));
     history.publishers[0].name = "consumer".to_owned();
@@ -318,14 +318,11 @@ fn an_own_message_is_a_known_finding_only_behind_a_will_and_a_forbidden_one_neve
     for message in [MESSAGE, WILL, MESSAGE] {
         deliver(&mut history, message);
     }
-    assert_eq!(
-        kinds_of(unwanted::check(&history, &ledger)),
-        [None, Some(KnownFinding::RepeatIgnoresNoLocal)]
-    );
+    assert_eq!(kinds_of(unwanted::check(&history)), [None, None]);
     history.publishers[0].name = BRIDGE.to_owned();
-    assert_eq!(kinds_of(unwanted::check(&history, &ledger)), []);
+    assert_eq!(kinds_of(unwanted::check(&history)), []);
     history.topics[0] = PRIVATE_TOPIC.to_owned();
-    assert_eq!(kinds_of(unwanted::check(&history, &ledger)), [None, None]);
+    assert_eq!(kinds_of(unwanted::check(&history)), [None, None]);
 }
 
 #[test]

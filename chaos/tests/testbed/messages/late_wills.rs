@@ -173,9 +173,38 @@ fn devices_that_share_a_topic_lose_no_will() {
         nodes[0].sleep(MOMENT);
         nodes.last().publish_all([status("pump", "3 online")]);
         drop(devices);
-        let received = watcher.payloads(7);
-        assert_eq!(sorted(received.iter().skip(1).step_by(2)), wills);
-        assert_eq!(Vec::from_iter(received.iter().step_by(2)), ["3 online"; 4]);
+        assert_eq!(sorted(watcher.payloads(4).iter().skip(1)), wills);
+        watcher.expect_nothing();
+    });
+}
+
+#[test]
+fn a_will_replaces_what_a_client_without_that_will_has_retained() {
+    on_one_node_and_three("", |nodes| {
+        let mut watcher = watch(nodes.last(), PUMP);
+        let device = pump(&nodes[0]).connect();
+        nodes[0].sleep(MOMENT);
+        nodes.last().publish_all([status("pump", "online")]);
+        drop(device);
+        assert_eq!(watcher.payloads(2), ["online", "offline"]);
+        watcher.expect_nothing();
+        assert_eq!(offline(&nodes[0]), ["pump"]);
+    });
+}
+
+#[test]
+fn no_local_keeps_the_repeat_from_the_publisher_of_the_value() {
+    const NO_LOCAL: u8 = 4;
+    on_one_node_and_three("", |nodes| {
+        let mut watcher = watch(nodes.last(), PUMP);
+        let old = pump(&nodes[0]).connect();
+        nodes[0].sleep(MOMENT);
+        let mut new = pump(nodes.last()).connect();
+        say(new.subscribe(PUMP, 1 | NO_LOCAL), "online");
+        drop(old);
+        assert_eq!(watcher.payloads(3), ["online", "offline", "online"]);
+        assert_eq!(new.payloads(1), ["offline"]);
+        new.expect_nothing();
     });
 }
 
@@ -188,7 +217,8 @@ fn the_topic_that_a_status_is_republished_to_does_not_stay_offline() {
         let mut watcher = watch(nodes.last(), "house/status");
         let old = pump(&nodes[0]).connect();
         nodes[0].sleep(MOMENT);
-        nodes[0].publish_all([status("pump", "online")]);
+        let mut new = pump(&nodes[0]).connect();
+        say(&mut new, "online");
         drop(old);
         assert_eq!(watcher.payloads(3), ["online", "offline", "online"]);
     });
@@ -260,7 +290,7 @@ fn the_devices_that_have_left_a_frozen_node_stay_online() {
     for mut client in clients {
         ping(&mut client);
     }
-    let _returned = fleet_returns(&others);
+    let _returned = come_online(&others, &fleet(), Some(0));
     victim.sleep(thaw_at.saturating_sub(victim.now()));
     victim.testbed().set_frozen(victim.at, false);
     victim.sleep(seconds(20));

@@ -285,7 +285,7 @@ async fn messages(
         time_max: READ_TIME,
     };
     let found = api.read(|reply| HistoryRequest::Page(Box::new(query), reply)).await?;
-    let publishers = found.messages.iter().map(|message| message.record().publisher);
+    let publishers = found.messages.iter().map(|message| message.record().author());
     let names = api.publisher_names(publishers.collect()).await?;
     Ok(Json(MessagePage {
         items: found.messages.iter().map(|message| Message::of(message, &names, LISTED_BYTES)).collect(),
@@ -327,7 +327,7 @@ async fn message(
 ) -> Result<Json<WholeMessage>, Problem> {
     let rules = api.topic_access(requester.topic_roles()).await?;
     let found = api.message(place, &rules).await?;
-    let names = api.publisher_names([found.record().publisher].into()).await?;
+    let names = api.publisher_names([found.record().author()].into()).await?;
     let properties = Properties::of(&found.record());
     let (receivers, more_receivers) = match requester.topic_roles() {
         // No rule lets a client see the subscriptions of others.
@@ -441,7 +441,7 @@ impl Message {
         names: &HashMap<u64, String>,
     ) -> Self {
         let client_id = names
-            .get(&record.publisher)
+            .get(&record.author())
             .map(String::as_str)
             .or(record.extension.client_id())
             .map(str::to_owned);

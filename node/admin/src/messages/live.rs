@@ -154,7 +154,7 @@ impl Reader {
         if !records.iter().all(|(_, record)| rules.allow(Action::Subscribe, record.topic)) {
             return Err(Gone);
         }
-        let hashes: BTreeSet<u64> = records.iter().map(|(_, record)| record.publisher).collect();
+        let hashes: BTreeSet<u64> = records.iter().map(|(_, record)| record.author()).collect();
         // The stream goes on without names while a session group has no leader.
         let names = self.api.publisher_names(hashes).await.unwrap_or_default();
         for (watched, record) in &records {

@@ -411,7 +411,7 @@ async fn trace_stored(
         wanted.words(topic)
     );
     (trace.position, trace.time) = (Some(found.position().to_string()), Some(time));
-    let (publisher, qos) = (found.record().publisher, found.record().qos.get());
+    let (publisher, qos) = (found.record().author(), found.record().qos.get());
     (trace.client_id, trace.qos) =
         (api.publisher_names([publisher].into()).await?.remove(&publisher), Some(qos));
     let by = trace.client_id.as_ref().map_or_else(String::new, |publisher| format!(" by {publisher}"));

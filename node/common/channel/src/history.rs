@@ -157,7 +157,7 @@ impl HistoryFilter {
 
     /// Whether it selects a message whose topic matches.
     pub fn selects_content(&self, record: &Record<'_>) -> bool {
-        self.publisher.is_none_or(|publisher| publisher == record.publisher)
+        self.publisher.is_none_or(|publisher| publisher == record.author())
             && authorize(self.reader.as_deref(), record.topic).is_some()
             && self.contains.as_ref().is_none_or(|text| text.is_match(record.payload))
     }

@@ -237,7 +237,10 @@ impl StateMachines {
         let admitted = admission.admit(machine, count, bytes);
         // If the store fails, the will is published as if it were in time.
         let read_row = |key: &[u8]| reader.state_get(proposal.group, &[key]).ok()?.pop()?;
-        let admitted = admission.judge_wills(machine, proposal.stamp.get(), admitted, read_row);
+        let names_authors =
+            self.meta.presumes(Feature::AuthorOfRepeat) && !Fault::RepeatIgnoresNoLocal.is_in(self.fault);
+        let admitted =
+            admission.judge_wills(machine, proposal.stamp.get(), admitted, names_authors, read_row);
         engine.propose(Proposal { body: admitted.into_body(), ..proposal })
     }
 

@@ -252,14 +252,14 @@ fn push_will(
     let retain = will.retain && has_room_to_retain(will, groups);
     let names = will_names(client_id, will, groups, &mut block);
     let is_marked = retain && admitted.retain;
+    let mut mark = will.mark();
+    if Fault::WillTakenForLate.is_in(groups.fault) {
+        mark.lost_at = mark.heard_at;
+    }
     let record = admitted.with_header(Record {
         retain,
         order: will_order(will),
-        extension: if is_marked {
-            WillNote::Due(will.mark()).encode(names, &mut marked_block)
-        } else {
-            names
-        },
+        extension: if is_marked { WillNote::Due(mark).encode(names, &mut marked_block) } else { names },
         ..record
     });
     let partition = groups.route.partition_of_slot(record.slot);

@@ -139,11 +139,15 @@ pub enum Fault {
     ForgetKeepsSession,
     /// The status of a session leaves out its messages in flight, so the harm counts too few, and a trace calls them delivered.
     StatusOmitsFlights,
+    /// A retained will is late behind the value of any other client.
+    WillTakenForLate,
+    /// The repeat behind a late will does not name the publisher of its value.
+    RepeatIgnoresNoLocal,
 }
 
 impl Fault {
     /// All faults with their names.
-    pub const ALL: [(&str, Fault); 67] = [
+    pub const ALL: [(&str, Fault); 69] = [
         ("ack-before-sync", Fault::AckBeforeSync),
         ("never-sync", Fault::NeverSync),
         ("forget-cursor", Fault::ForgetCursor),
@@ -211,6 +215,8 @@ impl Fault {
         ("floor-ignores-letters", Fault::FloorIgnoresLetters),
         ("forget-keeps-session", Fault::ForgetKeepsSession),
         ("status-omits-flights", Fault::StatusOmitsFlights),
+        ("will-taken-for-late", Fault::WillTakenForLate),
+        ("repeat-ignores-no-local", Fault::RepeatIgnoresNoLocal),
     ];
 
     /// The fault with this name.

@@ -22,6 +22,8 @@ pub enum Feature {
     OffsetGaps,
     /// For replay: a node joins with any unused number, so its replica of the meta group may have another id.
     AnyNodeNumber,
+    /// The repeat behind a late will names the publisher of the value.
+    AuthorOfRepeat,
 }
 
 impl Feature {
@@ -32,6 +34,7 @@ impl Feature {
             Self::LastServingMember => 5,
             Self::OffsetGaps => 16,
             Self::AnyNodeNumber => 17,
+            Self::AuthorOfRepeat => 19,
         }
     }
 
@@ -61,6 +64,7 @@ mod tests {
             5: LastServingMember;
             16: OffsetGaps;
             17: AnyNodeNumber;
+            19: AuthorOfRepeat;
         };
         for (feature, level) in pinned {
             assert_eq!(feature.level(), level, "{feature:?}");

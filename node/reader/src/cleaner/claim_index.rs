@@ -154,7 +154,7 @@ impl Subscriber {
         let is_qos0_copy = record.is_copy() && !record.extension.is_queued();
         self.from.get(partition).is_some_and(|from| from <= offset)
             && (!is_qos0_copy || self.integration.is_some())
-            && self.except_publisher != Some(record.publisher)
+            && !self.except_publisher.is_some_and(|publisher| record.is_local_to(publisher))
             && !(self.except_qos0 && record.qos == Qos::AtMostOnce)
     }
 }

@@ -154,7 +154,7 @@ impl<'a> Outgoing<'a> {
         }
         // No Local does not apply to retained messages. A target that has lost its data needs those that came from it.
         let is_resent = is_retained && self.options.resends_retained;
-        let mut is_allowed = is_resent || record.publisher != self.assignment.publisher;
+        let mut is_allowed = is_resent || !record.is_local_to(self.assignment.publisher);
         let is_dropped = self.is_dropped(&record, is_missed, is_retained);
         if let Some(first) = original(&record) {
             is_allowed = is_own(&message, &self.assignment.created_at)

@@ -20,14 +20,15 @@ def payloads(watcher, count):
 
 def leave_a_late_will(node, topic):
     """Stores "online", a late will with its repeat, and "end" on a topic."""
-    watcher, other = enter(node, "").subscribe(topic), enter(node, "")
-    old = enter(node, "", will=mqtt.Will(topic, b"offline", 1, True))
+    watcher = enter(node, "").subscribe(topic)
+    old, new = (enter(node, "", will=mqtt.Will(topic, b"offline", 1, True)) for _ in range(2))
     # Stamps count milliseconds, and the value must be the later one.
     time.sleep(0.05)
-    other.publish(topic, b"online", retain=True)
+    new.publish(topic, b"online", retain=True)
     old.close()
     assert payloads(watcher, 3) == [b"online", b"offline", b"online"]
-    other.publish(topic, b"end")
+    new.publish(topic, b"end")
+    new.send(mqtt.packet(0xE0, b""))
 
 
 def test_an_integration_and_a_kafka_consumer_get_a_late_will_and_a_bridge_also_gets_the_repeat(tmp_path):

@@ -157,7 +157,7 @@ fn gets_record(
         })
     });
     // [MQTT-3.8.3-3]
-    let is_excluded = subscription.options.no_local && session.publisher == record.publisher;
+    let is_excluded = subscription.options.no_local && record.is_local_to(session.publisher);
     has_started && !is_excluded
 }
 

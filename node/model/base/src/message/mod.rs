@@ -109,7 +109,22 @@ impl<'a> Record<'a> {
     /// Whether it repeats the retained value behind a late will. Those who collect messages have that value already.
     #[inline]
     pub fn is_repeat(&self) -> bool {
-        WillNote::of(self) == Some(WillNote::Repeat)
+        matches!(WillNote::of(self), Some(WillNote::Repeat { .. }))
+    }
+
+    /// The publisher of its content. It differs from `publisher` only in a repeat.
+    #[inline]
+    pub fn author(&self) -> u64 {
+        match WillNote::of(self) {
+            Some(WillNote::Repeat { author: Some(author) }) => author,
+            _ => self.publisher,
+        }
+    }
+
+    /// Whether No Local keeps it from this publisher [MQTT-3.8.3-3]. Who does not get a will needs no repeat behind it.
+    #[inline]
+    pub fn is_local_to(&self, publisher: u64) -> bool {
+        self.publisher == publisher || self.author() == publisher
     }
 
     /// Whether `$share/name/filter` gets it, if its topic matches.

@@ -19,9 +19,9 @@ pub struct WillMark {
     /// The tag of the will.
     pub tag: WillTag,
     /// Its connection was last heard at this time or later.
-    pub heard_from: u64,
-    /// Its connection was not heard after this time.
-    pub heard_until: u64,
+    pub heard_at: u64,
+    /// The last renewal of the lease of its node, if that has died. Otherwise `u64::MAX`.
+    pub lost_at: u64,
 }
 
 /// The part of a record in the decision about late wills.
@@ -34,7 +34,10 @@ pub enum WillNote {
     /// A retained message of a connection that has this retained will on the topic.
     Birth(WillTag),
     /// The retained value of the topic, behind a late will. Only MQTT subscribers get it.
-    Repeat,
+    Repeat {
+        /// The publisher of the value, from feature level 19 on. The record has that of the will, whose order it follows.
+        author: Option<u64>,
+    },
 }
 
 impl WillNote {
@@ -45,12 +48,15 @@ impl WillNote {
         match self {
             Self::Due(mark) => {
                 buffer.extend_from_slice(&mark.tag.0);
-                buffer.extend_from_slice(&mark.heard_until.to_le_bytes());
-                buffer.extend_from_slice(&mark.heard_from.to_le_bytes());
+                buffer.extend_from_slice(&mark.lost_at.to_le_bytes());
+                buffer.extend_from_slice(&mark.heard_at.to_le_bytes());
             }
             Self::Will => buffer.push(WILL),
             Self::Birth(WillTag(tag)) => buffer.extend_from_slice(&tag),
-            Self::Repeat => buffer.push(REPEAT),
+            Self::Repeat { author } => {
+                buffer.push(REPEAT);
+                buffer.extend(author.into_iter().flat_map(u64::to_le_bytes));
+            }
         }
         Extension(buffer)
     }
@@ -60,12 +66,15 @@ impl WillNote {
     pub fn of(record: &Record<'_>) -> Option<Self> {
         match *record.extension.split_names()?.1 {
             [WILL] => Some(Self::Will),
-            [REPEAT] => Some(Self::Repeat),
+            [REPEAT] => Some(Self::Repeat { author: None }),
+            [REPEAT, ref author @ ..] if author.len() == size_of::<u64>() => {
+                Some(Self::Repeat { author: author.first_chunk().copied().map(u64::from_le_bytes) })
+            }
             [first, second] => Some(Self::Birth(WillTag([first, second]))),
             [first, second, ref times @ ..] => {
-                let heard_until = u64::from_le_bytes(*times.first_chunk()?);
-                let heard_from = u64::from_le_bytes(*times.last_chunk()?);
-                Some(Self::Due(WillMark { tag: WillTag([first, second]), heard_from, heard_until }))
+                let lost_at = u64::from_le_bytes(*times.first_chunk()?);
+                let heard_at = u64::from_le_bytes(*times.last_chunk()?);
+                Some(Self::Due(WillMark { tag: WillTag([first, second]), heard_at, lost_at }))
             }
             _ => None,
         }

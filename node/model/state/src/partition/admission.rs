@@ -64,18 +64,20 @@ impl Admission {
 
     /// Decides about the marked wills among admitted records, which the caller then appends with this stamp.
     ///
-    /// `read_row` gives the applied row of a key, for retained messages that are not in memory.
+    /// `read_row` gives the applied row of a key, for retained messages that are not in memory. `names_authors`: the feature
+    /// level lets a repeat name the publisher of its value.
     pub fn judge_wills(
         &mut self,
         state: &PartitionState,
         stamp: u64,
         mut admitted: Admitted,
+        names_authors: bool,
         read_row: impl Fn(&[u8]) -> Option<Bytes>,
     ) -> Admitted {
         if let Admitted::Records { payload, .. } = &admitted
             && EntryFlags::of(payload).contains(EntryFlags::MARKED_WILLS)
         {
-            admitted = self.entries.judge(state, stamp, payload, read_row);
+            admitted = self.entries.judge(state, stamp, payload, names_authors, read_row);
         }
         if let Admitted::Records { payload, .. } = &admitted {
             self.entries.push(stamp, payload);

@@ -1,4 +1,4 @@
-//! Late wills: retained wills whose topic got its value from another client after their connection was last heard.
+//! Late wills: retained wills whose device has returned and has published a newer value, or whose node has died before that value.
 //!
 //! A late will is published without RETAIN, and the value is repeated behind it. So the will is not lost, and is not the last word.
 //! The leader decides before it appends the will, and the log has only the result, so all replicas agree.
@@ -13,6 +13,8 @@ use super::{Admitted, PartitionState, RetainedRow};
 
 /// Size of an entry from which on it gets no more repeats. With one more value of the largest size it still fits a frame.
 const REPEATS_BYTES_MAX: usize = 6 << 20;
+/// Size of an entry from which on only the last will of each topic gets a repeat.
+const EARLY_REPEATS_BYTES_MAX: usize = 1 << 20;
 
 /// The retained value of a topic.
 #[derive(Clone)]
@@ -37,15 +39,15 @@ impl Value {
     /// Its record with the expiry that is left, if it makes a will late.
     fn newer_than(&self, will: &Record<'_>, mark: WillMark, now: u64) -> Option<Record<'_>> {
         let (record, _) = Record::decode(&self.record)?;
-        let heard_at = match WillNote::of(&record) {
+        let late_from = match WillNote::of(&record) {
             Some(WillNote::Will) => return None,
-            // A connection with the same will is probably the device itself, which gets the benefit of the doubt.
-            Some(WillNote::Birth(tag)) if tag == mark.tag => mark.heard_from,
-            _ => mark.heard_until,
+            // A connection with the same will is probably the device itself, which has returned.
+            Some(WillNote::Birth(tag)) if tag == mark.tag => mark.heard_at,
+            _ => mark.lost_at,
         };
         let age = u32::try_from(now.saturating_sub(self.stamp) / 1_000).unwrap_or(u32::MAX);
         let expiry = record.expiry.map(|seconds| seconds.saturating_sub(age));
-        let is_newer = record.publisher != will.publisher && self.stamp > heard_at;
+        let is_newer = record.publisher != will.publisher && self.stamp > late_from;
         (is_newer && expiry != Some(0)).then_some(Record { expiry, ..record })
     }
 }
@@ -75,18 +77,27 @@ impl PendingEntries {
         state: &PartitionState,
         stamp: u64,
         payload: &[u8],
+        names_authors: bool,
         read_row: impl Fn(&[u8]) -> Option<Bytes>,
     ) -> Admitted {
+        let wills = records(payload).enumerate().filter(|(_, record)| mark_of(record).is_some());
+        let last_wills: HashMap<&str, usize> = wills.map(|(ordinal, will)| (will.topic, ordinal)).collect();
         let mut values = self.values_before(state, payload, read_row);
         let mut judged = vec![EntryFlags::of(payload).get() & !EntryFlags::MARKED_WILLS.get()];
         let mut count = 0;
         let mut block = Vec::new();
-        for mut record in records(payload) {
+        for (ordinal, mut record) in records(payload).enumerate() {
             count += 1;
             if let Some(mark) = mark_of(&record) {
                 let value = values[record.topic].as_ref();
                 if let Some(newer) = value.and_then(|value| value.newer_than(&record, mark, stamp)) {
-                    count += append_late_will(&record, &newer, &mut judged);
+                    let will = Record { retain: false, extension: record.extension.names(), ..record };
+                    will.encode(&mut judged);
+                    let is_last = last_wills[will.topic] == ordinal;
+                    if judged.len() < if is_last { REPEATS_BYTES_MAX } else { EARLY_REPEATS_BYTES_MAX } {
+                        append_repeat(&will, &newer, names_authors, &mut judged);
+                        count += 1;
+                    }
                     continue;
                 }
                 record.extension = WillNote::Will.encode(record.extension.names(), &mut block);
@@ -114,7 +125,7 @@ impl PendingEntries {
             let Some(mark) = mark_of(&will) else { continue };
             let value = values.entry(will.topic).or_default();
             // An older value makes no will late, so it is not read.
-            let stored = state.retained(will.topic).filter(|stored| stored.stamp > mark.heard_from);
+            let stored = state.retained(will.topic).filter(|stored| stored.stamp > mark.heard_at);
             if let Some(stored) = stored.filter(|_| Option::is_none(value)) {
                 let on_disk = || {
                     let row = read_row(&RetainedRow::key(will.topic))?;
@@ -139,23 +150,18 @@ fn mark_of(record: &Record<'_>) -> Option<WillMark> {
     if let WillNote::Due(mark) = WillNote::of(record)? { Some(mark) } else { None }
 }
 
-/// Appends a late will, and the repeat of the newer value if there is room for it. Returns the number of repeats.
-fn append_late_will(will: &Record<'_>, newer: &Record<'_>, entry: &mut Vec<u8>) -> u32 {
-    let will = Record { retain: false, extension: will.extension.names(), ..*will };
-    will.encode(entry);
-    if entry.len() >= REPEATS_BYTES_MAX {
-        return 0;
-    }
+/// Appends the repeat of the value that has made a will late.
+fn append_repeat(will: &Record<'_>, newer: &Record<'_>, names_author: bool, entry: &mut Vec<u8>) {
+    let note = WillNote::Repeat { author: names_author.then_some(newer.publisher) };
     let mut block = Vec::new();
     // With the QoS, publisher and order of the will, it reaches whoever gets the will, and never before it.
     let repeat = Record {
         token: None,
         expiry: newer.expiry,
-        extension: WillNote::Repeat.encode(newer.extension.names(), &mut block),
+        extension: note.encode(newer.extension.names(), &mut block),
         properties: newer.properties,
         payload: newer.payload,
-        ..will
+        ..*will
     };
     repeat.encode(entry);
-    1
 }

@@ -131,12 +131,10 @@ impl Will {
 
     /// What lets its partition tell whether it is late.
     pub fn mark(&self) -> WillMark {
-        // What a dead node has heard is unknown, but it has heard nothing much later than its last renewal.
-        let renewed_at = self.lost_boot.as_ref().map(|lost| lost.renewed_at);
-        let heard_at = self.heard_at.as_deref().copied();
-        let heard_until = heard_at.or(renewed_at).unwrap_or(u64::MAX);
-        let heard_from = heard_at.or(self.connected_at).unwrap_or(heard_until);
-        WillMark { tag: self.tag(), heard_from: heard_from.min(heard_until), heard_until }
+        // Only a dead node delays a will. Any other one replaces what other clients have retained [MQTT-3.1.2-17].
+        let lost_at = self.lost_boot.as_ref().map_or(u64::MAX, |lost| lost.renewed_at);
+        let heard_at = self.heard_at.as_deref().copied().or(self.connected_at).unwrap_or(lost_at);
+        WillMark { tag: self.tag(), heard_at: heard_at.min(lost_at), lost_at }
     }
 
     /// The bytes with which it counts for quotas.

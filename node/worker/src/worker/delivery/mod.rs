@@ -260,7 +260,7 @@ impl Delivery {
         let without_no_local;
         if receiver.no_local
             && let Some(session) = conns.session_at(receiver.slot)
-            && session.publisher == message.record().publisher
+            && message.record().is_local_to(session.publisher)
         {
             // Only its other subscriptions decide QoS, RETAIN and identifiers.
             let Some(others) = receiver_of_record(session, receiver.slot, message.record(), None, false)

@@ -201,7 +201,7 @@ fn send_hit(sender: &mut SessionSender<'_>, hit: &RetainedHit) -> Result<(), Blo
     if !replays_log && replay.is_newer(sender.open.env.context.route, hit) {
         return Ok(());
     }
-    if replays_log && subscription.options.no_local && session.publisher == record.publisher {
+    if replays_log && subscription.options.no_local && record.is_local_to(session.publisher) {
         return Ok(());
     }
     let id = subscription.id;

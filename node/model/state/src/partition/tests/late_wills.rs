@@ -30,7 +30,7 @@ impl Leader {
             self.admission.admit(&self.world.machine, packed.count(), packed.into_payload().into());
         let read_row = |key: &[u8]| self.world.rows.get(key).cloned().map(Bytes::from);
         if let Admitted::Records { count, payload } =
-            self.admission.judge_wills(&self.world.machine, stamp, admitted, read_row)
+            self.admission.judge_wills(&self.world.machine, stamp, admitted, true, read_row)
         {
             assert_eq!(records(&payload).count(), count as usize);
             self.pending.push((stamp, payload));
@@ -76,14 +76,14 @@ fn online() -> Record<'static> {
 }
 
 fn will(publisher: u64, number: u64, block: &mut Vec<u8>) -> Record<'_> {
-    let mark = WillMark { tag: TAG, heard_from: CONNECTED_AT, heard_until: HEARD_AT };
+    let mark = WillMark { tag: TAG, heard_at: CONNECTED_AT, lost_at: HEARD_AT };
     let token = Some(Token { incarnation: 1 << 48, token: number, lowest_open: 1 });
     let extension = WillNote::Due(mark).encode(Extension::default(), block);
     Record { publisher, token, extension, ..retained("status", b"offline") }
 }
 
 #[test]
-fn a_will_is_late_only_behind_a_value_that_another_client_has_stored_since_it_was_heard() {
+fn the_will_of_a_dead_node_is_late_only_behind_a_value_that_another_client_has_stored_since() {
     let mut blocks = [Vec::new(), Vec::new(), Vec::new()];
     let [same, other, published] = &mut blocks;
     let noted =
@@ -131,6 +131,8 @@ fn the_repeat_has_the_content_of_the_value_and_the_place_of_the_will_and_is_not_
     leader.propose_will(OLD, 1);
     let [will, repeat] = records(&leader.pending[0].1).collect::<Vec<_>>()[..] else { panic!("two records") };
     assert!(!will.retain && !will.is_repeat() && repeat.is_repeat());
+    assert_eq!((will.author(), repeat.author()), (OLD, NEW));
+    assert!(repeat.is_local_to(NEW) && !repeat.is_local_to(3) && !will.is_local_to(NEW));
     let content = Record { expiry: Some(54), properties: &[1, 1], payload: b"online", token: None, ..will };
     assert_eq!(
         Record { extension: repeat.extension.names(), ..repeat },
@@ -192,6 +194,20 @@ fn devices_that_share_a_topic_lose_no_will() {
         leader.propose_will(4, 3).propose_will(5, 4).commit(),
         ["offline", "online", "offline", "online"]
     );
+}
+
+#[test]
+fn a_large_value_follows_the_last_of_many_late_wills() {
+    let large = "x".repeat(500_000);
+    let mut leader = Leader::default();
+    leader.propose(AFTER, &[Record { payload: large.as_bytes(), ..online() }]).commit();
+    let mut blocks = vec![Vec::new(); 200];
+    let wills = Vec::from_iter((3..).zip(&mut blocks).map(|(number, block)| will(number, number, block)));
+    leader.propose(DUE, &wills);
+    assert!(leader.pending[0].1.len() < 3 << 20);
+    let delivered = leader.commit();
+    assert_eq!(delivered.iter().filter(|payload| *payload == "offline").count(), 200);
+    assert!(delivered.last() == Some(&large));
 }
 
 #[test]
