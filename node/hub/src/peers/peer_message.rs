@@ -14,6 +14,7 @@ use holdfast_node_channel::kafka::{CallMessage, Endpoint};
 use holdfast_node_channel::shared_state::LeaderView;
 use holdfast_node_channel::sys_topics::Report;
 use holdfast_node_channel::ticket_keys::TicketKey;
+use holdfast_node_retention::{GenerationLimit, Shortage};
 use holdfast_node_state::session::record::Owner;
 use prost::Message;
 
@@ -276,33 +277,6 @@ pub(crate) struct NodeFigures {
     /// The files with which it would not start again, each as the JSON of the admin API. A version without this field ignores it.
     #[prost(string, repeated, tag = "27")]
     pub(crate) start_faults: Vec<String>,
-}
-
-/// A node with `retention.when_full = "drop_oldest"` that is short of room.
-#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-pub(crate) struct Shortage {
-    /// Plain bytes that its partitions may have together.
-    #[prost(uint64, tag = "1")]
-    pub(crate) log_bytes_max: u64,
-    /// Bytes that a round of cleaning may copy in all its partitions.
-    #[prost(uint64, tag = "2")]
-    pub(crate) copy_bytes_max: u64,
-    /// Whether offline sessions have to make room too. Otherwise only history does.
-    #[prost(bool, tag = "3")]
-    pub(crate) is_nearly_full: bool,
-}
-
-/// The generation of partitions in which a node reaches `retention.node_bytes`. Earlier ones get no room, and later ones fit.
-#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-pub(crate) struct GenerationLimit {
-    #[prost(uint32, tag = "1")]
-    pub(crate) first_partition: u32,
-    /// The first partition of the next generation.
-    #[prost(uint32, tag = "2")]
-    pub(crate) next_partition: u32,
-    /// Bytes that each of its partitions may have.
-    #[prost(uint64, tag = "3")]
-    pub(crate) partition_bytes_max: u64,
 }
 
 /// [`NodeStorage`] between nodes.

@@ -3,9 +3,9 @@
 //! The result is a size and no amount to delete, so a leader that gets it late or twice deletes no more.
 
 use holdfast_node_channel::cleaning::NEARLY_FULL_PERCENT;
+use holdfast_node_retention::Shortage;
 
 use super::garbage_schedule::{StoreSample, is_short};
-use crate::peers::peer_message::Shortage;
 
 /// The part that is used afterwards. Where cleaning has to copy, the files soon hold half as much garbage on top of it.
 const TARGET_PERCENT: u64 = 55;

@@ -14,6 +14,7 @@ use holdfast_node_channel::cleaning::{
     LossCause, OwedEstimate, RoomUse,
 };
 use holdfast_node_integration::row::CLIENT_ID_PREFIX;
+use holdfast_node_retention::{LastRound, RoundInputs, Urgency};
 use holdfast_node_state::partition::CommandKind;
 use holdfast_node_state::session::claims::{ClaimCursor, ClaimPage};
 use holdfast_node_state::session::record::Position;
@@ -21,7 +22,6 @@ use holdfast_node_time::millis;
 
 use super::claims::{ReadClaims, locate_size_limits, mark_offline_shares};
 use super::dead_letters::{letter_claims, with_dead_letters};
-use super::schedule::{LastRound, RoundInputs, Urgency};
 use super::spared::Spared;
 use super::targets::StorageView;
 use crate::Hub;

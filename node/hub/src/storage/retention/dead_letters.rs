@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use holdfast_node_base::fault::Fault;
 use holdfast_node_base::routing::Partition;
+use holdfast_node_retention::Floors;
 use holdfast_node_state::session::claims::Claim;
 use holdfast_node_state::session::record::Position;
 
-use super::floors::Floors;
 use crate::groups::table::Groups;
 
 /// Lowers the floor of the sessions to the oldest owed letter of a partition.

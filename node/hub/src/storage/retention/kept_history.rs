@@ -2,9 +2,9 @@
 
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::kept_history::{Keeper, KeeperKind, KeptHistory};
+use holdfast_node_retention::{LedPartition, Targets};
 
-use super::led_partition::LedPartition;
-use super::targets::{StorageView, Targets};
+use super::targets::StorageView;
 use crate::Hub;
 use crate::groups::table::Groups;
 use crate::integrations::MeasureLog;

@@ -6,18 +6,12 @@
 mod cleaning;
 mod kept_history;
 mod claims;
-mod schedule;
 mod losses;
-mod led_partition;
-mod view_cuts;
 mod targets;
-mod room;
 mod spared;
-mod history_limit;
 mod reports;
 mod consumer_groups;
 mod dead_letters;
-mod floors;
 mod absence;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,11 +20,10 @@ use std::time::Duration;
 use holdfast_log::{Body, GroupId, NodeId, Offset, Stamp};
 use holdfast_node_base::housekeeping;
 use holdfast_node_base::metrics::{count_cleaning_copies, set_cleaning_round};
-use holdfast_node_base::offsets::messages_between;
 use holdfast_node_base::routing::Partition;
-use holdfast_node_channel::cleaning::{Loss, LossCause};
 use holdfast_node_channel::kafka::{KafkaEvent, PlannedCut};
 use holdfast_node_channel::kept_history::Keeper;
+use holdfast_node_retention::{GroupReport, LedPartition, NextCut, PartitionLoad, RangeReader, divide_room};
 use holdfast_node_state::partition::CommandKind;
 use holdfast_node_state::partition::view_removals::NoteRemovals;
 use holdfast_node_time::{Now, millis};
@@ -42,13 +35,9 @@ use crate::peers::link::Peers;
 use crate::proposals::on_commit::OnCommit;
 use cleaning::Cleaning;
 use dead_letters::with_dead_letters;
-use floors::{Floors, GroupFloors};
-use led_partition::{LedPartition, lossless_start};
 use losses::Losses;
 use reports::{FloorReport, FloorSearches};
-use room::{PartitionLoad, divide_room};
 use targets::StorageView;
-use view_cuts::CutStep;
 
 pub(crate) use claims::ReadClaims;
 pub(crate) use reports::ReadFloors;
@@ -167,8 +156,7 @@ impl Retention {
     /// Keeps a log from `offset` until the session groups report the positions that are chosen now.
     pub(crate) fn hold(&mut self, partition: Partition, offset: u64, keeper: &Keeper) {
         if let Some(led) = self.partitions.get_mut(&partition) {
-            led.floor.hold(offset, keeper);
-            led.lowest_hold = led.lowest_hold.min(offset);
+            led.hold(offset, keeper);
         }
     }
 
@@ -192,22 +180,19 @@ impl Retention {
                 let number = u32::from(partition.get());
                 let Some(&sessions) = report.floors.get(&number) else { continue };
                 let readers = report.integrations.iter().filter(|one| one.partition == number);
-                let in_views = readers.clone().filter_map(|one| Some((one.view?, one.floor)));
-                led.view_cuts.report(group, in_views.collect());
-                // A replay of a forgotten session would keep the whole log from making room.
-                let readers = readers.filter(|one| !(one.is_forgotten && led.room.is_some()));
-                let lowest = readers.map(|one| (one.kept_from(*partition, groups), &one.keeper)).min();
-                let limited = lowest.map_or(u64::MAX, |(floor, _)| floor);
-                // A reader that has drained a sealed partition stays at its end, and must not hold the bundles behind it.
-                let held = |floor| if groups.route.is_drained(number, floor) { u64::MAX } else { floor };
-                let floors = Floors { horizon: u64::MAX, sessions: held(sessions), ranges: held(limited) };
-                let keeper = lowest.map(|(_, keeper)| keeper.clone());
+                let readers = readers.map(|one| RangeReader {
+                    kept_from: one.kept_from(*partition, groups),
+                    keeper: &one.keeper,
+                    in_view: one.view.map(|view| (view, one.floor)),
+                    is_forgotten: one.is_forgotten,
+                });
                 let subscribed_from = groups
                     .engine
                     .log_start_for(partition.group(), Stamp::new(committed_before), u64::MAX)
                     .map_or(0, Offset::get);
-                let report = GroupFloors { floors, keeper: keeper.unwrap_or_default() };
-                led.floor.report(group, report, searched_at, subscribed_from);
+                let report =
+                    GroupReport { sessions, readers: readers.collect(), searched_at, subscribed_from };
+                led.report(group, &report, groups.route.sealed_end(*partition));
             }
         }
         self.is_cut_due |= self.missing.remove(&group) && self.missing.is_empty();
@@ -265,7 +250,7 @@ pub(crate) fn removals_found(hub: &mut Hub, cut: &PlannedCut, found: Option<BTre
     let retention = &mut hub.maintenance.retention;
     let may_cut = found.is_some() && retention.cleaning.current() != Some(cut.partition);
     if let Some(led) = retention.partitions.get_mut(&cut.partition) {
-        led.view_cuts.searched(cut, found);
+        led.searched(cut, found);
     }
     if may_cut && hub.clock.is_settled() && !hub.groups.is_reshaping() {
         propose_log_starts(hub, |partition| partition == cut.partition);
@@ -327,52 +312,30 @@ fn propose_log_starts(hub: &mut Hub, is_chosen: impl Fn(Partition) -> bool) {
     let now = clock.now();
     let view = StorageView::new(groups, peers, &maintenance.space, &maintenance.limits, now.group);
     let Retention { partitions, losses, .. } = &mut maintenance.retention;
-    let notes_removals = workers.kafka.is_some();
     for (&partition, led) in partitions.iter_mut().filter(|(partition, _)| is_chosen(**partition)) {
-        let group = partition.group();
-        let targets = view.targets(partition, led.room);
-        let floors = with_dead_letters(led.floor.floors(groups.route.session_groups()), partition, groups);
-        let lossless = lossless_start(targets, floors, groups.bundles(partition));
-        let mut start =
-            if led.has_given_up_cleaning(now.monotonic) { lossless.max(targets.hard) } else { lossless };
-        // The log refuses a start below that of an earlier entry.
-        if start <= targets.first
-            || start < led.proposed_start
-            || groups.leaders.leads_in(group) != Some(led.term)
-        {
+        if groups.leaders.leads_in(partition.group()) != Some(led.term) {
             continue;
         }
-        let first = targets.first.max(led.proposed_start);
-        match (notes_removals && start > first).then(|| led.view_cuts.next_step(partition, first, start)) {
-            Some(CutStep::Cut { start: searched, last_offsets }) if !last_offsets.is_empty() => {
-                start = searched;
-                let views = integrations.views.values().map(|view| view.created).collect();
-                let note = CommandKind::NoteRemovals(NoteRemovals { last_offsets, views });
-                serving.proposals.push_command(partition, note, OnCommit::Nothing);
+        let targets = view.targets(partition, led.room);
+        let floors = with_dead_letters(led.floor.floors(groups.route.session_groups()), partition, groups);
+        let index = groups.bundles(partition);
+        let searched = workers.kafka.is_some().then_some(partition);
+        match led.next_cut(now.monotonic, targets, floors, index, searched) {
+            Some(NextCut::Propose(cut, last_offsets)) => {
+                if !last_offsets.is_empty() {
+                    let views = integrations.views.values().map(|view| view.created).collect();
+                    let note = CommandKind::NoteRemovals(NoteRemovals { last_offsets, views });
+                    serving.proposals.push_command(partition, note, OnCommit::Nothing);
+                }
+                losses.announce_uncleaned(partition, cut.lost, index, now.group);
+                serving.proposals.push(
+                    partition.group(),
+                    Body::LogStart(Offset::new(cut.start)),
+                    OnCommit::Nothing,
+                );
             }
-            Some(CutStep::Cut { start: searched, .. }) => start = searched,
-            Some(CutStep::Search(cut)) => {
-                workers.send_to_kafka(KafkaEvent::FindRemovals(cut));
-                continue;
-            }
-            Some(CutStep::Wait) => continue,
+            Some(NextCut::Search(planned)) => workers.send_to_kafka(KafkaEvent::FindRemovals(planned)),
             None => {}
         }
-        let uncleaned = lossless.max(first)..start;
-        if !uncleaned.is_empty() {
-            let bundles = groups
-                .bundles(partition)
-                .ranges_from(0)
-                .filter(|range| range.bundle.is_some_and(|offset| uncleaned.contains(&offset)));
-            let messages = messages_between(partition.get(), uncleaned.start, uncleaned.end)
-                + bundles.map(|range| range.messages).sum::<u64>();
-            losses.announce(
-                partition,
-                Loss { cause: LossCause::HardLimit, messages, holders: Vec::new() },
-                now.group,
-            );
-        }
-        led.proposed_start = start;
-        serving.proposals.push(group, Body::LogStart(Offset::new(start)), OnCommit::Nothing);
     }
 }

@@ -2,27 +2,12 @@
 
 use holdfast_log::{Offset, Stamp};
 use holdfast_node_base::routing::Partition;
+use holdfast_node_retention::{History, HistoryLimit, PartitionRoom, Targets};
 use holdfast_node_time::millis;
 
-use super::history_limit::{History, HistoryLimit};
-use super::room::PartitionRoom;
 use crate::groups::table::Groups;
 use crate::peers::link::Peers;
 use crate::storage::disk_space::{DiskSpace, StorageLimits};
-
-/// The targets of one partition. An offset of 0 wants no cut.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Targets {
-    /// The present start.
-    pub(super) first: u64,
-    /// The start by age and size.
-    pub(super) soft: u64,
-    /// The start by `retention.hard_bytes`.
-    pub(super) hard: u64,
-    /// The start at which the history fits a [`PartitionRoom`].
-    pub(super) for_room: u64,
-    pub(super) is_disk_low: bool,
-}
 
 /// The limits and disks that decide the targets at one moment.
 pub(super) struct StorageView<'a> {
@@ -50,10 +35,13 @@ impl<'a> StorageView<'a> {
         let Self { groups, peers, limits, .. } = self;
         let group = partition.group();
         // All replicas of a partition begin at the same offset, so the node with the least room decides.
-        let others = groups
-            .members(group)
-            .into_iter()
-            .filter_map(|member| HistoryLimit::reported(peers.node_figures(member.node)?));
+        let others = groups.members(group).into_iter().filter_map(|member| {
+            let figures = peers.node_figures(member.node)?;
+            Some(HistoryLimit {
+                partition_bytes_max: figures.partition_bytes_max?,
+                generation: figures.generation_limit,
+            })
+        });
         let history_bytes =
             others.chain(self.own_limit).map(|limit| limit.bytes_of(partition)).fold(limits.bytes, u64::min);
         // A limit in bytes spares what follows the last mark. In a sealed partition that is older than all open ones.

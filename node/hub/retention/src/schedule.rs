@@ -1,4 +1,4 @@
-//! When a round of log cleaning is worth its cost. Pure.
+//! When a round of log cleaning is worth its cost.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ const ESTIMATE_BYTES_PER_SECOND: u64 = 1 << 20;
 
 /// Why a round is wanted, from the weakest reason on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Urgency {
+pub enum Urgency {
     /// The operator's figures are old.
     #[default]
     Estimate,
@@ -27,31 +27,33 @@ pub(super) enum Urgency {
 
 /// All that the result of a round depends on, except the expiry of messages.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct RoundInputs {
+pub struct RoundInputs {
     /// The applied index of each session group.
-    pub(super) session_groups: Vec<u64>,
+    pub session_groups: Vec<u64>,
     /// The applied index and the limits of each partition.
-    pub(super) partitions: Vec<(u64, CleaningLimits)>,
+    pub partitions: Vec<(u64, CleaningLimits)>,
     /// While room is short: the time in steps. A session is forgotten by time alone, also on a full node that stores nothing.
-    pub(super) absence_step: Option<u64>,
+    pub absence_step: Option<u64>,
 }
 
 /// The last round.
 #[derive(Debug, Default)]
-pub(super) struct LastRound {
+pub struct LastRound {
     /// Monotonic.
-    pub(super) began_at: Duration,
+    pub began_at: Duration,
     /// `None`: it has left a partition undone.
-    pub(super) inputs: Option<RoundInputs>,
-    pub(super) claims: u32,
-    pub(super) sample_bytes: u64,
+    pub inputs: Option<RoundInputs>,
+    /// The number of claims that it has read.
+    pub claims: u32,
+    /// What its estimates have read of the logs.
+    pub sample_bytes: u64,
     /// Group time from which on it would find an owed record expired, ms.
-    pub(super) outdated_at: Option<u64>,
+    pub outdated_at: Option<u64>,
 }
 
 impl LastRound {
     /// Whether the next round begins now.
-    pub(super) fn is_next_due(&self, now: Now, inputs: &RoundInputs, urgency: Urgency) -> bool {
+    pub fn is_next_due(&self, now: Now, inputs: &RoundInputs, urgency: Urgency) -> bool {
         let for_claims = PAUSE_PER_CLAIM * self.claims;
         let pause = match urgency {
             Urgency::Estimate => {

@@ -1,5 +1,5 @@
 //! A cut that passes a Kafka consumer group waits until the Kafka thread has found the last record that it takes from the view.
-//! Afterwards nobody could tell a lost record from other topics. Pure.
+//! Afterwards nobody could tell a lost record from other topics.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use holdfast_node_channel::kafka::PlannedCut;
 
 /// The consumer groups in one partition, as its leader knows them. A view is named by the version at which it was created.
 #[derive(Debug, Default)]
-pub(super) struct ViewCuts {
+pub(crate) struct ViewCuts {
     /// The views and positions that each session group has last reported.
     positions: BTreeMap<GroupId, Vec<(u64, u64)>>,
     search: Search,
@@ -28,7 +28,7 @@ enum Search {
 
 /// What to do about a wanted cut.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum CutStep {
+pub(crate) enum CutStep {
     /// Cut at `start`, which may be less than was wanted. It removes unread records up to these offsets, by view.
     Cut {
         start: u64,
@@ -39,12 +39,12 @@ pub(super) enum CutStep {
 }
 
 impl ViewCuts {
-    pub(super) fn report(&mut self, group: GroupId, positions: Vec<(u64, u64)>) {
+    pub(crate) fn report(&mut self, group: GroupId, positions: Vec<(u64, u64)>) {
         self.positions.insert(group, positions);
     }
 
     /// The next step towards a cut of the log from `first` to `start`.
-    pub(super) fn next_step(&mut self, partition: Partition, first: u64, start: u64) -> CutStep {
+    pub(crate) fn next_step(&mut self, partition: Partition, first: u64, start: u64) -> CutStep {
         match std::mem::take(&mut self.search) {
             // Its result holds for exactly that cut.
             Search::Done { start: searched, last_offsets } if first < searched && searched <= start => {
@@ -70,7 +70,7 @@ impl ViewCuts {
     }
 
     /// Takes the answer to a search. After a failure the next round searches again.
-    pub(super) fn searched(&mut self, cut: &PlannedCut, found: Option<BTreeMap<u64, u64>>) {
+    pub(crate) fn searched(&mut self, cut: &PlannedCut, found: Option<BTreeMap<u64, u64>>) {
         // Another one is of an earlier term.
         if matches!(&self.search, Search::Running(running) if running == cut) {
             self.search =

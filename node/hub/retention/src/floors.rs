@@ -24,13 +24,13 @@ const CONNECTED_COMMIT_MAX: Duration = Duration::from_secs(20);
 
 /// The lowest offsets of a partition that may be needed. None is above `horizon`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Floors {
+pub struct Floors {
     /// Every position below this offset is committed.
-    pub(super) horizon: u64,
+    pub horizon: u64,
     /// Of durable sessions and shared subscriptions.
-    pub(super) sessions: u64,
+    pub sessions: u64,
     /// Of replays, integrations and consumer groups, which need whole ranges.
-    pub(super) ranges: u64,
+    pub ranges: u64,
 }
 
 impl Floors {
@@ -49,10 +49,10 @@ impl Floors {
 
 /// What a session group needs of a partition.
 #[derive(Clone, Debug)]
-pub(super) struct GroupFloors {
-    pub(super) floors: Floors,
+pub(crate) struct GroupFloors {
+    pub(crate) floors: Floors,
     /// Whose floor `floors.ranges` is.
-    pub(super) keeper: Keeper,
+    pub(crate) keeper: Keeper,
 }
 
 impl GroupFloors {
@@ -74,7 +74,7 @@ struct Sample {
 
 /// Reports of the session groups and holds for one partition. All times are monotonic.
 #[derive(Debug)]
-pub(super) struct PartitionFloor {
+pub struct PartitionFloor {
     interval: Duration,
     /// The oldest first. Their offsets never fall.
     samples: VecDeque<Sample>,
@@ -85,7 +85,7 @@ pub(super) struct PartitionFloor {
 
 impl PartitionFloor {
     /// `span`: longest time from the choice of a position to its commit.
-    pub(super) fn new(span: Duration) -> Self {
+    pub(crate) fn new(span: Duration) -> Self {
         Self {
             interval: span / SPAN_INTERVALS,
             samples: VecDeque::new(),
@@ -95,7 +95,7 @@ impl PartitionFloor {
     }
 
     /// Notes the next offset of the partition, if the last sample is old enough.
-    pub(super) fn sample(&mut self, now: Duration, next: u64) {
+    pub fn sample(&mut self, now: Duration, next: u64) {
         if self.samples.back().is_none_or(|last| now >= last.time + self.interval) {
             if self.samples.len() == SAMPLES_MAX {
                 self.samples.pop_front();
@@ -109,12 +109,12 @@ impl PartitionFloor {
     }
 
     /// Notes that every node that may serve is connected, so that none has to wait with a commit.
-    pub(super) fn all_nodes_connected(&mut self, now: Duration) {
+    pub fn all_nodes_connected(&mut self, now: Duration) {
         self.earlier_holds_end.get_or_insert(now + CONNECTED_COMMIT_MAX);
     }
 
     /// Keeps the log from `offset` until every session group has reported a search that began a span from now.
-    pub(super) fn hold(&mut self, offset: u64, keeper: &Keeper) {
+    pub(crate) fn hold(&mut self, offset: u64, keeper: &Keeper) {
         for sample in self.samples.iter_mut().rev().take_while(|sample| offset < sample.lowest) {
             sample.lowest = offset;
             sample.keeper.clone_from(keeper);
@@ -124,7 +124,7 @@ impl PartitionFloor {
 
     /// Notes the lowest offsets that a session group needs. Its search did not begin before `searched_at`. By the stamps of the
     /// log, no SUBSCRIBE has begun below `subscribed_from` in the span before that.
-    pub(super) fn report(
+    pub(crate) fn report(
         &mut self,
         group: GroupId,
         mut report: GroupFloors,
@@ -148,14 +148,14 @@ impl PartitionFloor {
     }
 
     /// What keeps the floor of the ranges where it is.
-    pub(super) fn keeper(&self, session_groups: u16) -> Keeper {
+    pub fn keeper(&self, session_groups: u16) -> Keeper {
         let is_complete = self.reports.len() == usize::from(session_groups);
         let lowest = self.reports.values().min_by_key(|report| report.floors.ranges).filter(|_| is_complete);
         lowest.map_or_else(|| Keeper::of(KeeperKind::Reports), |report| report.keeper.clone())
     }
 
     /// The floors of all session groups; 0 until all have reported.
-    pub(super) fn floors(&self, session_groups: u16) -> Floors {
+    pub fn floors(&self, session_groups: u16) -> Floors {
         let is_complete = self.reports.len() == usize::from(session_groups);
         self.reports
             .values()
@@ -166,7 +166,7 @@ impl PartitionFloor {
     }
 
     /// Whether a session group may have a position below an offset.
-    pub(super) fn may_be_below(&self, group: GroupId, offset: u64) -> bool {
+    pub fn may_be_below(&self, group: GroupId, offset: u64) -> bool {
         self.reports.get(&group).is_none_or(|report| report.floors.sessions < offset)
     }
 }

@@ -1,43 +1,51 @@
-//! How the partitions of a node share `retention.node_bytes`. Pure.
+//! How the partitions of a node share `retention.node_bytes`.
 //!
 //! All messages of a generation are older than those of the next one, so the newest generation gets its room first. Within a
 //! generation the largest partitions are trimmed first, so that a busy one does not take the history of a quiet one.
 
 use holdfast_node_base::routing::{Partition, Routing};
 
-use crate::peers::peer_message::{GenerationLimit, NodeFigures};
+/// The generation of partitions in which a node reaches `retention.node_bytes`. Earlier ones get no room, and later ones fit.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct GenerationLimit {
+    #[prost(uint32, tag = "1")]
+    first_partition: u32,
+    /// The first partition of the next generation.
+    #[prost(uint32, tag = "2")]
+    next_partition: u32,
+    /// Bytes that each of its partitions may have.
+    #[prost(uint64, tag = "3")]
+    partition_bytes_max: u64,
+}
 
 /// The part of a partition's log that counts against the limit.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct History {
-    pub(super) partition: u16,
-    pub(super) bytes: u64,
+pub struct History {
+    /// The number of the partition.
+    pub partition: u16,
+    /// The plain size of that part.
+    pub bytes: u64,
 }
 
 /// The sizes to which a node wants its partitions cut.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct HistoryLimit {
+pub struct HistoryLimit {
     /// The size that fits if all generations are treated alike.
-    pub(crate) partition_bytes_max: u64,
+    pub partition_bytes_max: u64,
     /// `None`: there is one generation.
-    pub(crate) generation: Option<GenerationLimit>,
+    pub generation: Option<GenerationLimit>,
 }
 
 impl HistoryLimit {
     /// The limit with which `histories` have `total` bytes together. `None`: they fit.
-    pub(super) fn of(route: Routing, histories: &[History], total: u64) -> Option<Self> {
+    pub fn of(route: Routing, histories: &[History], total: u64) -> Option<Self> {
         let partition_bytes_max = fair_share(histories.iter().map(|one| one.bytes).collect(), total)?;
         let generation = if route.has_sealed() { first_beyond(route, histories, total) } else { None };
         Some(Self { partition_bytes_max, generation })
     }
 
-    /// The limit of another node. `None`: its partitions fit.
-    pub(super) fn reported(figures: &NodeFigures) -> Option<Self> {
-        Some(Self { partition_bytes_max: figures.partition_bytes_max?, generation: figures.generation_limit })
-    }
-
     /// Bytes of history that a partition may have.
-    pub(super) fn bytes_of(self, partition: Partition) -> u64 {
+    pub fn bytes_of(self, partition: Partition) -> u64 {
         let number = u32::from(partition.get());
         match self.generation {
             None => self.partition_bytes_max,
@@ -66,7 +74,7 @@ fn first_beyond(route: Routing, histories: &[History], mut total: u64) -> Option
 }
 
 /// The size to which the largest partitions are cut so that all together have `total` bytes (max-min fairness). `None`: they fit.
-pub(super) fn fair_share(mut sizes: Vec<u64>, mut total: u64) -> Option<u64> {
+pub(crate) fn fair_share(mut sizes: Vec<u64>, mut total: u64) -> Option<u64> {
     sizes.sort_unstable();
     for (at, size) in sizes.iter().enumerate() {
         let share = total / (sizes.len() - at) as u64;
@@ -109,8 +117,7 @@ mod tests {
 
     #[test]
     fn a_reported_size_without_a_generation_applies_to_all_of_them() {
-        let figures = NodeFigures { partition_bytes_max: Some(7), ..NodeFigures::default() };
-        let limit = HistoryLimit::reported(&figures).expect("it has a limit");
+        let limit = HistoryLimit { partition_bytes_max: 7, generation: None };
         let route = Routing::new(1, 1).seal(&[5], 1);
         assert!(route.all_partitions().all(|partition| limit.bytes_of(partition) == 7));
     }

@@ -1,4 +1,4 @@
-//! How partitions share the room of nodes that are short of it, with `retention.when_full = "drop_oldest"`. Pure.
+//! How partitions share the room of nodes that are short of it, with `retention.when_full = "drop_oldest"`.
 //!
 //! On each such node history makes room first, and then what only offline sessions are owed. Among partitions the largest give
 //! first. A partition follows its voters only as far as it needs them for a majority.
@@ -9,8 +9,7 @@ use holdfast_cluster::placement::GroupMember;
 use holdfast_log::NodeId;
 use holdfast_node_channel::cleaning::RoomUse;
 
-use super::history_limit::fair_share;
-use crate::peers::peer_message::Shortage;
+use crate::history_limit::fair_share;
 
 /// Offline sessions may keep this part of a node's room. If others fill the rest, their loss would gain too little.
 const OFFLINE_DIVISOR_MAX: u64 = 8;
@@ -18,32 +17,51 @@ const OFFLINE_DIVISOR_MAX: u64 = 8;
 /// a few seconds. Traffic that the node can take without a refusal stays below it.
 const RECENT_DIVISOR: u64 = 3;
 
+/// A node with `retention.when_full = "drop_oldest"` that is short of room.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct Shortage {
+    /// Plain bytes that its partitions may have together.
+    #[prost(uint64, tag = "1")]
+    pub log_bytes_max: u64,
+    /// Bytes that a round of cleaning may copy in all its partitions.
+    #[prost(uint64, tag = "2")]
+    pub copy_bytes_max: u64,
+    /// Whether offline sessions have to make room too. Otherwise only history does.
+    #[prost(bool, tag = "3")]
+    pub is_nearly_full: bool,
+}
+
 /// A partition, as its leader has last reported it.
 #[derive(Clone, Debug)]
-pub(super) struct PartitionLoad {
-    pub(super) members: Vec<GroupMember>,
-    pub(super) log_bytes: u64,
-    pub(super) used: Option<RoomUse>,
+pub struct PartitionLoad {
+    /// Its replicas.
+    pub members: Vec<GroupMember>,
+    /// The plain size of its log.
+    pub log_bytes: u64,
+    /// `None`: no round has measured it.
+    pub used: Option<RoomUse>,
 }
 
 /// The limits of one partition. Unit: plain bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct PartitionRoom {
-    pub(super) history_bytes_max: u64,
-    pub(super) offline_bytes_max: u64,
+pub struct PartitionRoom {
+    /// For records that nobody is owed.
+    pub history_bytes_max: u64,
+    /// For records that only offline sessions are owed.
+    pub offline_bytes_max: u64,
     /// Its part of what a round may copy. The partitions of one leader pool their parts.
-    pub(super) copy_bytes_max: u64,
+    pub copy_bytes_max: u64,
 }
 
 impl PartitionRoom {
     /// The size of a log whose history fits.
-    pub(super) fn log_bytes_max(self, used: RoomUse) -> u64 {
+    pub fn log_bytes_max(self, used: RoomUse) -> u64 {
         (used.fixed_bytes + used.offline_bytes).saturating_add(self.history_bytes_max)
     }
 }
 
 /// The limits of each partition. `None`: the voters that have room are a majority.
-pub(super) fn divide_room(
+pub fn divide_room(
     partitions: &[PartitionLoad],
     shortages: &BTreeMap<NodeId, Shortage>,
 ) -> Vec<Option<PartitionRoom>> {
