@@ -92,7 +92,6 @@ impl Consumer {
     pub(super) fn on_connecting(&mut self, recorder: &mut Recorder) {
         if self.lifetime == Lifetime::Resuming {
             self.busy_until = Some(recorder.now() + BUSY_MICROS);
-            recorder.ledger.begin(self.condition(Condition::ResumedWithoutExpiry), recorder.at());
         }
     }
 
@@ -107,7 +106,6 @@ impl Consumer {
             Lifetime::Resuming | Lifetime::EndsWithConnection => {
                 self.lifetime = Lifetime::EndsWithConnection;
                 self.subscriber.forget_session();
-                recorder.ledger.end(&self.condition(Condition::ResumedWithoutExpiry), recorder.at());
                 recorder.ledger.begin(self.condition(Condition::SessionEnded), recorder.at());
             }
         }

@@ -19,8 +19,6 @@ pub enum KnownFinding {
     ShareDropsTooLarge,
     /// A bridge with MQTT 3.1.1 is disconnected for a forbidden message again and again, and no message behind that arrives.
     BridgeStuckAtForbidden,
-    /// Retention deletes the backlog of a connected session that was resumed with a Session Expiry Interval of 0.
-    ResumeLosesBacklog,
     /// The planned move of a dispatcher delivers messages to its shared subscription again.
     MoveRepeatsInShare,
     /// An integration that drops its dead letters gets a condition that fails on its backlog, and nobody is asked.
@@ -46,7 +44,6 @@ impl KnownFinding {
         (Self::ShareDropsWithCleanMember, "share-drops-with-clean-member"),
         (Self::ShareDropsTooLarge, "share-drops-too-large"),
         (Self::BridgeStuckAtForbidden, "bridge-stuck-at-forbidden"),
-        (Self::ResumeLosesBacklog, "resume-loses-backlog"),
         (Self::MoveRepeatsInShare, "move-repeats-in-share"),
         (Self::SlipLosesIntegrationBacklog, "slip-loses-integration-backlog"),
         (Self::RetryAtTwoNodesRepeats, "retry-at-two-nodes-repeats"),

@@ -32,8 +32,6 @@ pub(super) enum Condition {
     Discarded(String),
     /// The session of this client has ended with its connection, and it has not subscribed again.
     SessionEnded(String),
-    /// This client has resumed its durable session with a Session Expiry Interval of 0, and is connected.
-    ResumedWithoutExpiry(String),
 }
 
 /// One message in one shared subscription.

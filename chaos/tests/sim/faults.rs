@@ -92,6 +92,7 @@ const FOUND_AT_ONCE: &[Planted] = &[
     (Fault::MemberStaysOut, "heals", 1, 10),
     (Fault::WillTakenForLate, "retained_state", 1, 171),
     (Fault::RepeatIgnoresNoLocal, "it has No Local", 1, 171),
+    (Fault::FloorIgnoresResumed, "books_balance", 1, 153),
     (Fault::AckBeforeSync, "history_agrees", 1, 14),
     (Fault::ForgetTokens, "replay_agrees", 3, 1),
     (Fault::StartNotAdded, "backlog_agrees", 1, 68),
@@ -132,6 +133,7 @@ fn scenario_of(fault: Fault) -> Scenario {
         | Fault::FloorIgnoresLetters
         | Fault::WillTakenForLate
         | Fault::RepeatIgnoresNoLocal
+        | Fault::FloorIgnoresResumed
         | Fault::ForgetKeepsSession => Scenario::Crossings,
         _ => Scenario::Standard,
     }

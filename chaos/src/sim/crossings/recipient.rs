@@ -157,9 +157,7 @@ impl Recipient<'_> {
                 KnownFinding::SlipLosesBacklog
             });
         }
-        let is_cut =
-            self.ledger.has_short_history && self.has_waited_under(Condition::ResumedWithoutExpiry, owed);
-        is_cut.then_some(KnownFinding::ResumeLosesBacklog)
+        None
     }
 
     fn diagnose_loss_in_share(&self, message: Message, since: Duration) -> Option<KnownFinding> {

@@ -259,10 +259,7 @@ fn a_message_that_is_too_large_is_delivered_to_a_subscriber_but_not_to_a_share()
 fn a_session_without_an_expiry_is_owed_its_backlog_until_its_connection_ends() {
     let history = history(None, &[MESSAGE]);
     let mut ledger = Ledger::default();
-    ledger.begin(Condition::ResumedWithoutExpiry("consumer".to_owned()), second(20));
     assert_eq!(kinds(&history, &ledger), [None]);
-    ledger.has_short_history = true;
-    assert_eq!(kinds(&history, &ledger), [Some(KnownFinding::ResumeLosesBacklog)]);
     ledger.begin(Condition::SessionEnded("consumer".to_owned()), second(30));
     assert!(balances(&history, &ledger));
 }

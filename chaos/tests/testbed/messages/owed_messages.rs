@@ -8,7 +8,7 @@ use super::helpers::receivers::{numerals, sorted};
 use crate::helpers::answers::{assert_says, finding, list, text};
 use crate::helpers::client::Connect;
 use crate::helpers::cluster::{Node, node, seconds};
-use crate::helpers::packets::{Properties, message};
+use crate::helpers::packets::{PUBACK, Properties, message};
 use crate::helpers::recording::{Log, Series};
 use crate::helpers::sessions::{MESSAGE_EXPIRY, RECEIVE_MAXIMUM};
 
@@ -91,6 +91,25 @@ fn filters_no_local_expiry_and_the_setting_for_qos_0_decide_what_is_kept() {
     assert_eq!(backlog(&session("stuck")), ["in flight"]);
     assert_eq!(dropped(node, &series, "retention_gap"), 0);
     node.get_until("retention", |usage| usage["history_bytes"] != 0 && usage["owed_bytes"] == 0);
+}
+
+#[test]
+fn a_backlog_that_is_resumed_with_an_expiry_of_0_is_kept_until_its_connection_ends() {
+    let node = node("partitions = 2\nsession_groups = 2\nretention.bytes = \"1MiB\"");
+    node.client("reader").durable().connect().subscribe("orders", 1).disconnect();
+    let orders = numerals(0..300);
+    node.publish_all(orders.iter().map(|order| message("orders", order.clone() + &" ".repeat(10_000))));
+    let mut reader = node.client("reader").resuming().manual().number(RECEIVE_MAXIMUM, 1).connect();
+    publish_pictures(&node, (0..80).map(|number| format!("camera/{number}")));
+    node.sleep(seconds(60));
+    assert!(offsets(&node, "first_offset").iter().all(|first| *first > 0), "retention has run");
+    for order in &orders[..250] {
+        let message = reader.message();
+        assert_eq!(message.text().trim_end(), order);
+        reader.acknowledge(PUBACK, message.packet_id, 0);
+    }
+    reader.disconnect();
+    node.get_until("retention", |usage| usage["owed_bytes"] == 0);
 }
 
 #[test]

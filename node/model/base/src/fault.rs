@@ -143,11 +143,13 @@ pub enum Fault {
     WillTakenForLate,
     /// The repeat behind a late will does not name the publisher of its value.
     RepeatIgnoresNoLocal,
+    /// Retention ignores a session that was resumed with a Session Expiry Interval of 0.
+    FloorIgnoresResumed,
 }
 
 impl Fault {
     /// All faults with their names.
-    pub const ALL: [(&str, Fault); 69] = [
+    pub const ALL: [(&str, Fault); 70] = [
         ("ack-before-sync", Fault::AckBeforeSync),
         ("never-sync", Fault::NeverSync),
         ("forget-cursor", Fault::ForgetCursor),
@@ -217,6 +219,7 @@ impl Fault {
         ("status-omits-flights", Fault::StatusOmitsFlights),
         ("will-taken-for-late", Fault::WillTakenForLate),
         ("repeat-ignores-no-local", Fault::RepeatIgnoresNoLocal),
+        ("floor-ignores-resumed", Fault::FloorIgnoresResumed),
     ];
 
     /// The fault with this name.

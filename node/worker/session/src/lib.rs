@@ -208,19 +208,6 @@ impl Session {
         }
     }
 
-    /// Whether log cleaning has kept what the session lacks in a partition. One that was resumed with an expiry of 0 still gets what
-    /// was kept until then.
-    pub fn has_claim(&self, partition: u16) -> bool {
-        let is_resumed = || {
-            self.outbound
-                .waiting()
-                .lags
-                .iter()
-                .any(|lag| lag.partition == partition && lag.is_resumed && lag.next < lag.fed_from)
-        };
-        self.durable() || is_resumed()
-    }
-
     /// The end of a partition when the client returned, as long as the session lags there since then. The records below it were
     /// stored in its absence.
     pub fn returned_at(&self, partition: u16) -> Option<u64> {

@@ -177,6 +177,7 @@ impl FloorSearches {
         if now.monotonic >= due_at {
             let mut search = FloorSearch::new(vec![u64::MAX; usize::from(groups.route.partitions())]);
             search.forgotten_before = forgotten_before;
+            search.ignores_resumed = Fault::FloorIgnoresResumed.is_in(groups.fault);
             if Fault::FloorIgnoresSession.is_in(groups.fault) {
                 search.ignore_sessions_since(now.group.saturating_sub(60_000));
             }

@@ -147,7 +147,7 @@ impl ClaimSearch<'_> {
 
     fn of_session(&self, record: &SessionRecord) -> Option<Claim> {
         let core = &record.core;
-        if !core.durable() {
+        if !record.has_claim() {
             return None;
         }
         let is_integration = core.configured != 0;

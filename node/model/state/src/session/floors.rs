@@ -33,6 +33,8 @@ pub struct FloorSearch {
     pub forgotten_before: u64,
     /// Injected fault: group time in ms from which sessions are left out.
     ignored_since: u64,
+    /// Injected fault: sessions that end with their connection are left out.
+    pub ignores_resumed: bool,
     /// Client id of the last session of the group that was read; `None` at the start.
     after: Option<String>,
 }
@@ -45,6 +47,7 @@ impl FloorSearch {
             forgotten_before: 0,
             floors: ends,
             ignored_since: u64::MAX,
+            ignores_resumed: false,
             after: None,
         }
     }
@@ -59,9 +62,10 @@ impl FloorSearch {
         let mut positions = 0;
         for (id, slot) in group.sessions.slots_after(self.after.as_deref()) {
             let record = &*slot.read(id);
+            let is_ignored =
+                record.core.since >= self.ignored_since || self.ignores_resumed && !record.core.durable();
             // The caller has the floors of integrations, whose backlog is limited.
-            if record.core.durable() && record.core.configured == 0 && record.core.since < self.ignored_since
-            {
+            if record.has_claim() && record.core.configured == 0 && !is_ignored {
                 for replay in &record.window.retained_replays {
                     self.note_replay(replay, &record.core, route);
                 }

@@ -58,7 +58,7 @@ impl SessionRecord {
         ends: &[u64],
         queues_qos0: bool,
     ) -> Vec<(u32, u64)> {
-        if !self.core.durable() || self.window.follows_tail {
+        if !self.has_claim() || self.window.follows_tail {
             return Vec::new();
         }
         let mut firsts: SmallVec<(u32, u64), 32> = SmallVec::new();

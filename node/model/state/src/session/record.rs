@@ -491,6 +491,12 @@ pub struct SessionRecord {
 }
 
 impl SessionRecord {
+    /// Whether the logs keep what it has not read: it is durable, or was resumed with a Session Expiry Interval of 0.
+    pub fn has_claim(&self) -> bool {
+        // Only the CONNECT of such a session reserves Packet Identifiers.
+        self.core.durable() || self.window.reserved > 0
+    }
+
     /// Inserts subscriptions in order. They are sorted, and their filters are new.
     pub fn add(&mut self, mut subscriptions: impl ExactSizeIterator<Item = Subscription>) {
         if self.subscriptions.is_empty() {

@@ -130,13 +130,12 @@ fn log_read(
     let (partition, session) = (answer.partition.get(), conns.open_session(key));
     let durable = session.durable();
     // Without a claim, a cleaned range is a gap.
-    let with_gap =
-        (answer.cleaned_below > answer.truncated && !session.has_claim(partition)).then(|| ReadAnswer {
-            truncated: answer.cleaned_below,
-            entries: answer.entries.clone(),
-            missing: Vec::new(),
-            ..*answer
-        });
+    let with_gap = (answer.cleaned_below > answer.truncated && !durable).then(|| ReadAnswer {
+        truncated: answer.cleaned_below,
+        entries: answer.entries.clone(),
+        missing: Vec::new(),
+        ..*answer
+    });
     let answer = with_gap.as_ref().unwrap_or(answer);
     let lost = delivery.backlogs.add_page(
         key.slot,

@@ -65,7 +65,7 @@ pub(super) fn pass(
 
 /// Counts offsets that retention removed before a session read them, also for its integration if it is one.
 pub(super) fn count_lost(conns: &mut Connections, slot: u32, partition: u16, offsets: Range<u64>) {
-    if conns.session_at(slot).is_some_and(|session| session.has_claim(partition)) {
+    if conns.session_at(slot).is_some_and(|session| session.durable()) {
         conns.env.count_claimed_gap(partition, offsets.clone());
     } else {
         conns.env.counters.lost_to_retention(messages_between(partition, offsets.start, offsets.end));

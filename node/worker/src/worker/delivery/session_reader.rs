@@ -175,7 +175,7 @@ fn request_log_read(conns: &mut Connections, delivery: &mut Delivery, slot: u32,
             .iter()
             .all(|filter| route.generation_of(Partition::new(partition)).covers(filter) == Cover::All);
     let plan = if is_shared {
-        let has_claim = conns.open_session(key).has_claim(partition);
+        let has_claim = conns.open_session(key).durable();
         delivery.shared_reads.plan(
             conns,
             key,
