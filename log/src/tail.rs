@@ -102,8 +102,9 @@ impl Tail {
         self.marks = marks;
     }
 
-    /// Appends one item. Returns the mark that has to be written with it, if one is due.
-    pub(crate) fn push(&mut self, item: LogItem, mark_bytes: u64) -> Option<Mark> {
+    /// Appends one item. Returns the mark that has to be written with it, if one is due. Without `mark_bytes` only the
+    /// first entry of a log gets one.
+    pub(crate) fn push(&mut self, item: LogItem, mark_bytes: Option<u64>) -> Option<Mark> {
         assert!(self.items.is_empty() || item.index() == self.last().next(), "items are dense");
         let end = match &item {
             LogItem::Entry(entry) => entry.end(),
@@ -112,14 +113,14 @@ impl Tail {
                 last_end.or(self.evicted.map(|entry| entry.end)).unwrap_or_default()
             }
         };
-        let due = match self.marks.back() {
-            Some(mark) => {
-                item.index() > mark.index && self.total_bytes.saturating_sub(mark.before) >= mark_bytes
-            }
-            None => true,
+        let is_due = |entry: &Entry| {
+            let Some((first, last)) = self.marks.front().zip(self.marks.back()) else { return true };
+            let bytes = self.total_bytes.saturating_sub(last.before);
+            entry.index > last.index
+                && mark_bytes.is_some_and(|limit| bytes >= limit || last.is_outdated_at(entry.stamp, first))
         };
         let mark = match &item {
-            LogItem::Entry(entry) if due => Some(Mark {
+            LogItem::Entry(entry) if is_due(entry) => Some(Mark {
                 index: entry.index,
                 base: entry.base,
                 stamp: entry.stamp,
@@ -367,6 +368,14 @@ impl Tail {
         self.cached_bytes
     }
 
+    /// See `Engine::awaits_mark`.
+    pub(crate) fn awaits_mark(&self, now: Stamp) -> bool {
+        let marks = self.marks.front().zip(self.marks.back());
+        marks.is_some_and(|(first, last)| {
+            self.next > last.base.max(self.start) && last.is_outdated_at(now, first)
+        })
+    }
+
     /// Log start for a retention; see `Engine::log_start_for`.
     pub(crate) fn retention_start(&self, older_than: Stamp, bytes_max: u64) -> Option<Offset> {
         // Entries before a mark are not younger than the mark. So all entries before a mark that is older
@@ -446,12 +455,12 @@ mod tests {
         // The log begins after entry 44, which is applied; 45 is not committed.
         let mut tail = Tail::new((Index::new(44), Term::new(3)));
         tail.missing_below = Some(Offset::new(20));
-        tail.push(raft_entry(45, 3), 100);
+        tail.push(raft_entry(45, 3), Some(100));
         tail.prepend_history((Index::new(7), Term::new(1)), (Vec::new(), 900), raft_entry(44, 3));
         // Another leader has another entry there.
         tail.truncate(Index::new(45));
         assert_eq!(tail.last(), Index::new(44));
-        tail.push(raft_entry(45, 4), 100);
+        tail.push(raft_entry(45, 4), Some(100));
         assert_eq!(tail.term(Index::new(45)), Some(Term::new(4)));
     }
 
@@ -460,11 +469,14 @@ mod tests {
         let mut tail = Tail::new((Index::new(0), Term::new(0)));
         let payload = Bytes::from(vec![7; 100_000]);
         let entry = Entry::excerpt(GroupId::new(1), Offset::new(0), 3, Stamp::default(), payload);
-        tail.push(LogItem::Entry(Arc::new(Entry { index: Index::new(1), term: Term::new(2), ..entry })), 100);
+        tail.push(
+            LogItem::Entry(Arc::new(Entry { index: Index::new(1), term: Term::new(2), ..entry })),
+            Some(100),
+        );
         assert_eq!(tail.evict(), None, "it is not applied");
         tail.applied = Index::new(1);
         assert!(tail.evict().is_some());
-        tail.push(raft_entry(2, 3), 100);
+        tail.push(raft_entry(2, 3), Some(100));
         assert_eq!(tail.read(Offset::new(2), 1), None, "only the disk has it");
         tail.truncate(Index::new(2));
         assert_eq!((tail.last(), tail.first_cached()), (Index::new(1), Index::new(2)));

@@ -82,7 +82,11 @@ impl HistoryCopy {
                     return None;
                 }
                 let last = marks.last().or(self.marks.last());
-                if last.is_none_or(|mark: &Mark| part.bytes - mark.before >= mark_bytes) {
+                let first = self.marks.first().or(marks.first());
+                let is_due = first.zip(last).is_none_or(|(first, last): (&Mark, &Mark)| {
+                    part.bytes - last.before >= mark_bytes || last.is_outdated_at(entry.stamp, first)
+                });
+                if is_due {
                     let mark = Mark { index, base: entry.base, stamp: entry.stamp, before: part.bytes };
                     batch.put(Space::Meta, &key::mark::key(group, index), mark.encode());
                     marks.push(mark);

@@ -424,6 +424,11 @@ impl Engine {
         self.journal.find(group)?.retention_start(older_than, bytes_max)
     }
 
+    /// Whether records follow the last mark of a log, and any entry with this stamp would get a mark behind them.
+    pub fn awaits_mark(&self, group: GroupId, now: Stamp) -> bool {
+        self.journal.find(group).is_some_and(|tail| tail.awaits_mark(now))
+    }
+
     /// Counters since the start of the engine.
     pub fn figures(&self) -> EngineFigures {
         self.counters.figures()

@@ -235,7 +235,7 @@ impl Journal {
         assert_eq!(first, tail.last().next(), "a log has no gaps");
         for item in items {
             batch.put(Space::Entry, &key::entry::key(group, item.index()), item.to_disk());
-            if let Some(mark) = tail.push(item, self.mark_bytes) {
+            if let Some(mark) = tail.push(item, Some(self.mark_bytes)) {
                 batch.put(Space::Meta, &key::mark::key(group, mark.index), mark.encode());
             }
         }

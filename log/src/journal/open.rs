@@ -30,8 +30,7 @@ pub(super) fn load_tail(
         }
         match stored_entries::verify(group, expected, value) {
             Ok(item) if damaged.is_empty() => {
-                // The first entry of a log has a mark, and at this distance no other mark is due.
-                if tail.push(item, u64::MAX).is_some() {
+                if tail.push(item, None).is_some() {
                     fault = Some(JournalError::Damaged(expected, "the mark of the entry is missing".into()));
                 }
             }

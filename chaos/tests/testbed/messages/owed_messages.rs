@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::helpers::nodes::{Nodes, number, trace, wait_for_finding};
+use super::helpers::nodes::{Nodes, number, on_one_node_and_three, trace, wait_for_finding};
 use super::helpers::observers::{dropped, has_line};
 use super::helpers::receivers::{numerals, sorted};
 use crate::helpers::answers::{assert_says, finding, list, text};
@@ -110,6 +110,25 @@ fn a_backlog_that_is_resumed_with_an_expiry_of_0_is_kept_until_its_connection_en
     }
     reader.disconnect();
     node.get_until("retention", |usage| usage["owed_bytes"] == 0);
+}
+
+#[test]
+fn the_history_of_a_small_site_ends_soon_after_its_age() {
+    on_one_node_and_three("retention.age = \"1m\"", |nodes| {
+        let node = &nodes[0];
+        let stored = |topic: &str| node.all_items(&format!("messages?filter={topic}")).len();
+        let mut sensor = node.client("").connect();
+        for _ in 0..30 {
+            sensor.publish("steady", "7");
+            node.sleep(seconds(5));
+        }
+        assert!((11..=19).contains(&stored("steady")), "{}", stored("steady"));
+        // A later message in the same log does not keep the earlier ones.
+        node.sleep(seconds(45));
+        sensor.publish("steady", "8");
+        node.sleep(seconds(50));
+        assert_eq!(stored("steady"), 1);
+    });
 }
 
 #[test]

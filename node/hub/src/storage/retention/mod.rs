@@ -24,8 +24,8 @@ use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::kafka::{KafkaEvent, PlannedCut};
 use holdfast_node_channel::kept_history::Keeper;
 use holdfast_node_retention::{GroupReport, LedPartition, NextCut, PartitionLoad, RangeReader, divide_room};
-use holdfast_node_state::partition::CommandKind;
 use holdfast_node_state::partition::view_removals::NoteRemovals;
+use holdfast_node_state::partition::{CommandKind, Settle};
 use holdfast_node_time::{Now, millis};
 
 use crate::Hub;
@@ -206,6 +206,7 @@ pub(crate) fn advance(hub: &mut Hub, now: Duration) {
         update_rooms(hub);
         let in_use = hub.maintenance.retention.cleaning.current();
         propose_log_starts(hub, |partition| Some(partition) != in_use);
+        mark_quiet_logs(hub);
         kept_history::report_kept_history(hub);
         cleaning::begin_if_due(hub);
     }
@@ -260,6 +261,21 @@ pub(crate) fn removals_found(hub: &mut Hub, cut: &PlannedCut, found: Option<BTre
 /// Whether the next turn of the hub has work here, because a commit of this turn lets the cleaning go on.
 pub(crate) fn has_work(hub: &Hub) -> bool {
     cleaning::is_ready(hub) && !hub.groups.is_reshaping()
+}
+
+/// Appends an empty entry behind the last records of quiet logs. Otherwise these would count as young as the next record.
+fn mark_quiet_logs(hub: &mut Hub) {
+    let Hub { groups, maintenance, clock, serving: Some(serving), .. } = hub else { return };
+    let now = Stamp::new(clock.now().group);
+    for &partition in maintenance.retention.partitions.keys() {
+        let group = partition.group();
+        if groups.leads(group)
+            && serving.proposals.pending(group) == 0
+            && groups.engine.awaits_mark(group, now)
+        {
+            serving.proposals.push_command(partition, CommandKind::Settle(Settle {}), OnCommit::Nothing);
+        }
+    }
 }
 
 /// Gives the led partitions their limits for the nodes that are short of room.

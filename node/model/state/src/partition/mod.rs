@@ -120,7 +120,7 @@ pub enum CommandKind {
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub struct Purge {}
 
-/// Replaces a proposal of which no record was admitted. Changes no state.
+/// Changes no state. It replaces a proposal of which no record was admitted, or takes a mark in a quiet log.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Settle {}
 
