@@ -134,7 +134,9 @@ impl GarbageSchedule {
         let has_much_garbage = garbage_bytes >= sample.live.max(LIGHT_GARBAGE_BYTES);
         // A few small deletions of retained messages may free much.
         let may_have_deleted_state = state_bytes > 0 && last.at + WINDOW <= sample.at;
-        let is_urgent = is_short(sample.used, sample.available) && has_cut_much;
+        // Log cleaning on a full node has room for its next copies only when its last cuts are freed.
+        let awaits_room = sample.is_full && cut_bytes >= CHANGED_BYTES_MIN;
+        let is_urgent = is_short(sample.used, sample.available) && has_cut_much || awaits_room;
         let is_due = is_urgent
             || (is_quiet && has_changed)
             || (is_light && has_much_garbage)

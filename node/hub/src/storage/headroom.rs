@@ -25,6 +25,11 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// peer only some intervals later.
 const INTERVALS: u64 = 16;
 
+/// The free bytes that a node may use in order to make room.
+pub(super) fn usable_bytes(free: u64, reserve_bytes: u64) -> u64 {
+    free.saturating_sub(reserve_bytes / 100 * KEPT_RESERVE_PERCENT)
+}
+
 /// The last look of a node at its disk.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct NodeSpace {
@@ -77,7 +82,7 @@ impl Headroom {
             let growth = (base / 100 * GROWTH_PERCENT).max(GROWTH_BYTES_MIN);
             (base + growth).saturating_sub(stored)
         });
-        Room { in_store, on_disk: free.saturating_sub(storage.reserve_bytes / 100 * KEPT_RESERVE_PERCENT) }
+        Room { in_store, on_disk: usable_bytes(free, storage.reserve_bytes) }
     }
 
     /// Whether an entry may be stored now in a partition with these members. It is counted if so.

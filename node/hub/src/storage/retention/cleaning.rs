@@ -34,7 +34,7 @@ use crate::sessions::session_questions::ask_are_offline;
 const CLAIMS_TIMEOUT: Duration = Duration::from_secs(10);
 /// Bytes that the estimates of a round read together, about.
 const SAMPLE_BYTES: u64 = 16 << 20;
-/// A round copies at most this part of the free space, and of the limit for history. Its cuts free their space only later.
+/// A round copies at most this part of its room on the disks, and of the limit for history. Its cuts free their space only later.
 const COPY_DIVISOR: u64 = 4;
 /// Bytes that it may copy however small the limit for history is.
 const COPY_BYTES_MIN: u64 = 16 << 20;
@@ -214,7 +214,7 @@ fn due_partitions(hub: &mut Hub) -> (VecDeque<DuePartition>, Urgency) {
             urgency = urgency.max(Urgency::Cut);
         }
         let copy_bytes_max =
-            (history_bytes / COPY_DIVISOR).max(COPY_BYTES_MIN).min(view.free_bytes(partition) / COPY_DIVISOR);
+            (history_bytes / COPY_DIVISOR).max(COPY_BYTES_MIN).min(view.copy_room(partition) / COPY_DIVISOR);
         due.push_back(DuePartition {
             partition,
             term: led.term,
@@ -342,7 +342,7 @@ impl Round {
     /// Proposes the updates of a step.
     fn propose(mut self, hub: &mut Hub, step: CleaningStep) -> Option<Self> {
         let due = self.partitions[0];
-        let may_propose = self.leads(hub, &due) && !due.is_held(hub);
+        let may_propose = self.leads(hub, &due) && !due.is_held(hub) && due.has_room_for(&step, hub);
         let retention = &mut hub.maintenance.retention;
         let (true, Some(serving), Some(led)) =
             (may_propose, &mut hub.serving, retention.partitions.get_mut(&due.partition))
@@ -498,6 +498,16 @@ impl DuePartition {
     fn is_held(&self, hub: &Hub) -> bool {
         let led = hub.maintenance.retention.partitions.get(&self.partition);
         led.is_none_or(|led| led.lowest_hold < self.reported_horizon)
+    }
+
+    /// Whether the copies of a step fit the disks as they are now. Publishers may have filled them since the round began.
+    fn has_room_for(&self, step: &CleaningStep, hub: &Hub) -> bool {
+        let excerpts = step.updates.iter().flat_map(|update| &update.excerpts);
+        let bytes: usize = excerpts.map(|excerpt| excerpt.payload.len()).sum();
+        let Hub { groups, peers, maintenance, clock, .. } = hub;
+        let view =
+            || StorageView::new(groups, peers, &maintenance.space, &maintenance.limits, clock.now().group);
+        bytes == 0 || bytes as u64 <= view().copy_room(self.partition)
     }
 
     /// The round leaves the partition, which has come this far.

@@ -1,6 +1,7 @@
 //! Where age, size and the disks of its replicas want a log to begin, whoever needs it.
 
 use holdfast_log::{Offset, Stamp};
+use holdfast_node_api::answer::NodeStorage;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_retention::{History, HistoryLimit, PartitionRoom, Targets};
 use holdfast_node_time::millis;
@@ -8,6 +9,7 @@ use holdfast_node_time::millis;
 use crate::groups::table::Groups;
 use crate::peers::link::Peers;
 use crate::storage::disk_space::{DiskSpace, StorageLimits};
+use crate::storage::headroom::usable_bytes;
 
 /// The limits and disks that decide the targets at one moment.
 pub(super) struct StorageView<'a> {
@@ -61,14 +63,19 @@ impl<'a> StorageView<'a> {
         }
     }
 
-    /// Free bytes of the fullest disk with a replica of the partition.
-    pub(super) fn free_bytes(&self, partition: Partition) -> u64 {
-        let members = self.groups.members(partition.group()).into_iter();
+    /// Bytes that the copies of this leader may take on the fullest disk with a replica of the partition.
+    pub(super) fn copy_room(&self, partition: Partition) -> u64 {
+        let members = self.groups.members(partition.group());
         // A full follower gets no entries while the others are a majority.
-        let with_room = members.filter(|member| !self.peers.is_full(member.node));
-        let others =
-            with_room.filter_map(|member| Some(self.peers.node_figures(member.node)?.disk_free_bytes));
-        others.fold(self.space.usage().free, u64::min)
+        let needs_full_nodes = self.space.refuses(partition.group());
+        let written = members.iter().filter(|member| needs_full_nodes || !self.peers.is_full(member.node));
+        let others = written.filter_map(|member| {
+            let figures = self.peers.node_figures(member.node)?;
+            Some(usable_bytes(figures.disk_free_bytes, NodeStorage::from(figures.storage?).reserve_bytes))
+        });
+        let own = usable_bytes(self.space.usage().free, self.limits.reserve_bytes);
+        // The other nodes lead partitions on the same disks.
+        others.fold(own, u64::min) / members.len().max(1) as u64
     }
 }
 

@@ -6,7 +6,7 @@ use std::process::Command;
 use super::{QUOTA_EXCEEDED, fill};
 use crate::common::client::Received;
 use crate::common::wire::{self, Message};
-use crate::common::{Home, PATIENCE, eventually, noise};
+use crate::common::{Home, PATIENCE, eventually, noise, request};
 
 /// A file system in memory; unmounted when it is dropped.
 struct SmallDisk(PathBuf);
@@ -96,4 +96,35 @@ fn a_disk_that_takes_nothing_ends_the_node_with_1_and_loses_nothing_acknowledged
         assert_eq!(message.payload[..4], number.to_be_bytes());
         durable.send(&wire::ack(wire::PUBACK, message.id));
     }
+}
+
+#[test]
+fn a_full_disk_is_freed_by_forgetting_the_smaller_of_two_backlogs() {
+    let home = Home::new();
+    let _disk = SmallDisk::mount(&home.data(), 300);
+    let mut node = home.start();
+    for name in ["a", "b"] {
+        node.durable(5, name).0.subscribe(&format!("{name}/#"), 1);
+    }
+    let mut publisher = node.clean(5, "publisher");
+    let mut payload = noise(0, 2_000_000);
+    let mut kept = Vec::new();
+    for number in 0_u32.. {
+        let name = if number % 10 < 3 { "a" } else { "b" };
+        payload[..4].copy_from_slice(&number.to_be_bytes());
+        if publisher.try_store(&format!("{name}/{}", number % 7), &payload) == QUOTA_EXCEEDED {
+            break;
+        }
+        kept.extend((name == "b").then_some(number));
+    }
+    assert_eq!(request(&node, "DELETE", "/api/v1/clients/a?forget=true", "").0 / 100, 2);
+    eventually("it takes messages again", || publisher.try_store("other", b"x") != QUOTA_EXCEEDED);
+    assert!(node.running());
+    let (mut reader, _) = node.durable(5, "b");
+    for _ in 0..kept.len() {
+        let message = reader.expect_message();
+        kept.retain(|number| number.to_be_bytes() != message.payload[..4]);
+        reader.send(&wire::ack(wire::PUBACK, message.id));
+    }
+    assert!(kept.is_empty(), "{kept:?} are missing");
 }
