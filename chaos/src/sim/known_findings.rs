@@ -29,8 +29,6 @@ pub enum KnownFinding {
     CountOmitsRetries,
     /// `waiting`, the harm and the trace take an expired message for one that waits.
     CountIncludesExpired,
-    /// The health says that any one node may fail, although all the others are drained.
-    DrainedNodesCountAsSpare,
     /// After a restore, a message gets a Packet Identifier of QoS 2 that its subscriber still holds.
     RestoreReusesIdentifier,
 }
@@ -49,7 +47,6 @@ impl KnownFinding {
         (Self::RetryAtTwoNodesRepeats, "retry-at-two-nodes-repeats"),
         (Self::CountOmitsRetries, "count-omits-retries"),
         (Self::CountIncludesExpired, "count-includes-expired"),
-        (Self::DrainedNodesCountAsSpare, "drained-nodes-count-as-spare"),
         (Self::RestoreReusesIdentifier, "restore-reuses-identifier"),
     ];
 

@@ -23,7 +23,6 @@ const KNOWN_FINDINGS: &[(KnownFinding, u8, u64)] = &[
     (KnownFinding::RestoreReusesIdentifier, 1, 67),
     (KnownFinding::CountOmitsRetries, 1, 171),
     (KnownFinding::RetryAtTwoNodesRepeats, 3, 81),
-    (KnownFinding::DrainedNodesCountAsSpare, 3, 83),
 ];
 /// Simulations for each known finding, at most.
 const SEEDS_MAX: u64 = 200;

@@ -331,7 +331,15 @@ fn reserve(cluster: &Cluster) -> String {
     // A lost leader is the first sign of a dead node, before its silence is long enough.
     let has_leaders = leaderless_groups(cluster).is_empty();
     let unstartable = unstartable_nodes(cluster);
-    match partitions.chain(other_groups).map(spare).min().filter(|_| has_leaders).unwrap_or(0) {
+    // A drained node still votes, but takes no clients.
+    let takes_clients = |node: &&Node| node.state == NodeState::Alive && serving.contains(&node.id);
+    let open: BTreeSet<u64> = alive(cluster).filter(takes_clients).map(|node| node.id).collect();
+    let spare_voters = partitions.chain(other_groups).map(spare).min().filter(|_| has_leaders).unwrap_or(0);
+    match spare_voters.min(open.len().saturating_sub(1)) {
+        0 if spare_voters > 0 && !open.is_empty() => format!(
+            "{} must not fail: the others are drained and take no clients. Let one serve again with `holdfast drain NODE --undo`.",
+            cluster.names().listed_as_subject(open)
+        ),
         0 => "No other node may fail now.".to_owned(),
         _ if !unstartable.is_empty() => {
             format!("{} would not come back after a failure.", cluster.names().listed_as_subject(unstartable))
@@ -440,6 +448,13 @@ mod tests {
         );
         assert_eq!(sentence(1, 0), "Node 2 is draining: it still has 1 client and votes in 1 group.");
         assert_eq!(sentence(0, 0), "Node 2 is drained, but keeps 1 replica.");
+    }
+
+    #[test]
+    fn drained_nodes_are_no_reserve_for_the_last_one_that_takes_clients() {
+        assert_eq!(reserve(&cluster(&[(2, NodeState::Draining)])), "Any one node may fail.");
+        let sentence = reserve(&cluster(&[(1, NodeState::Draining), (2, NodeState::Draining)]));
+        assert!(sentence.starts_with("Node 3 must not fail") && sentence.contains("--undo"), "{sentence}");
     }
 
     #[test]
