@@ -25,10 +25,6 @@ pub enum KnownFinding {
     SlipLosesIntegrationBacklog,
     /// The dead letters of a share come twice if they are retried at two nodes at once.
     RetryAtTwoNodesRepeats,
-    /// `waiting` and the harm leave out the retried dead letters of a share.
-    CountOmitsRetries,
-    /// `waiting`, the harm and the trace take an expired message for one that waits.
-    CountIncludesExpired,
     /// After a restore, a message gets a Packet Identifier of QoS 2 that its subscriber still holds.
     RestoreReusesIdentifier,
 }
@@ -45,8 +41,6 @@ impl KnownFinding {
         (Self::MoveRepeatsInShare, "move-repeats-in-share"),
         (Self::SlipLosesIntegrationBacklog, "slip-loses-integration-backlog"),
         (Self::RetryAtTwoNodesRepeats, "retry-at-two-nodes-repeats"),
-        (Self::CountOmitsRetries, "count-omits-retries"),
-        (Self::CountIncludesExpired, "count-includes-expired"),
         (Self::RestoreReusesIdentifier, "restore-reuses-identifier"),
     ];
 

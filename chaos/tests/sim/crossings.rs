@@ -19,9 +19,7 @@ const KNOWN_FINDINGS: &[(KnownFinding, u8, u64)] = &[
     (KnownFinding::BridgeStuckAtForbidden, 1, 153),
     (KnownFinding::MoveRepeatsInShare, 3, 111),
     (KnownFinding::SlipLosesIntegrationBacklog, 1, 2),
-    (KnownFinding::CountIncludesExpired, 1, 2),
     (KnownFinding::RestoreReusesIdentifier, 1, 67),
-    (KnownFinding::CountOmitsRetries, 1, 171),
     (KnownFinding::RetryAtTwoNodesRepeats, 3, 81),
 ];
 /// Simulations for each known finding, at most.

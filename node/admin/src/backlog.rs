@@ -14,6 +14,7 @@ use holdfast_node_channel::history::{HistoryRequest, MatchCount, MatchRange};
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::integration::IntegrationQuery;
 use holdfast_node_channel::query::status::{SessionCursor, SessionStatus};
+use holdfast_node_channel::reception::Reception;
 use holdfast_node_channel::view::{ViewDocument, ViewQos0};
 use holdfast_node_integration::row::{CursorCommand, IntegrationRow, client_id};
 use holdfast_node_integration::settings::IntegrationSettings;
@@ -91,7 +92,10 @@ impl Backlog {
             MatchRange {
                 filter: one.filter.clone(),
                 offsets,
-                with_copies: false,
+                reception: Reception {
+                    except_publisher: cursor.publisher.filter(|_| one.has_no_local()),
+                    ..Reception::of_receiver(&client.client_id)
+                },
                 qos0_from: cursor.qos0_from.clone(),
             }
         });
@@ -101,11 +105,12 @@ impl Backlog {
 
     /// The messages that no member holds. `share` is the answer of its session groups.
     pub(crate) fn of_share(share: &SharedSubscription) -> Self {
+        let reception = Reception::of_receiver(&format!("$share/{}/{}", share.share, share.filter));
         Self {
             unfinished: share.waiting,
             positions: share.unfinished.clone(),
             held: share.unacknowledged,
-            ..Self::of_filters([share.filter.as_str()], share.unread.clone(), false)
+            ..Self::of_filters([share.filter.as_str()], share.unread.clone(), reception)
         }
     }
 
@@ -114,7 +119,8 @@ impl Backlog {
         let view: Option<ViewDocument> = api.document(AccessKind::View, &lag.view).await?;
         let Some(view) = view else { return Ok(Self::default()) };
         let offsets = lag.partitions.iter().map(|one| (one.partition, one.needed..u64::MAX)).collect();
-        Ok(Self::of_filters(view.topics.iter().map(String::as_str), offsets, view.qos0 == ViewQos0::Forward))
+        let reception = Reception { with_copies: view.qos0 == ViewQos0::Forward, ..Reception::default() };
+        Ok(Self::of_filters(view.topics.iter().map(String::as_str), offsets, reception))
     }
 
     /// The backlog of an integration, after the seeks that its session has still to carry out.
@@ -129,7 +135,9 @@ impl Backlog {
         let question = |reply| Query::Integration(IntegrationQuery::Session { name: name.to_owned(), reply });
         let session = api.ask(question).await?;
         let mut next: BTreeMap<u32, u64> = (0..).zip(row.starts.iter().copied()).collect();
+        let mut reception = Reception::of_receiver(&retries);
         if let Some(SessionStatus { cursor, .. }) = recorded {
+            reception.except_publisher = cursor.publisher;
             // The committed cursor is a moment old, so only the worker knows that nothing waits.
             let is_idle = |live: SessionStatus| live.client.inflight == 0 && live.client.backlog == 0;
             let is_done = session.keeps_up && api.session(&retries, None).await.is_ok_and(is_idle);
@@ -148,13 +156,13 @@ impl Backlog {
         let offsets = next.into_iter().map(|(partition, next)| (partition as u16, next..u64::MAX)).collect();
         let settings = IntegrationSettings::parse(&row.settings).ok();
         let filters = settings.iter().flat_map(IntegrationSettings::subscriptions).map(|(filter, _)| filter);
-        let with_copies = settings.as_ref().is_none_or(|settings| settings.forwards_qos0);
+        reception.with_copies = settings.as_ref().is_none_or(|settings| settings.forwards_qos0);
         Ok(Self {
             unfinished: unfinished.len() as u64,
             positions: unfinished.iter().map(|one| (one.partition as u16, one.offset)).collect(),
             // The filters of settings that this release cannot read are not known.
             is_partial: settings.is_none(),
-            ..Self::of_filters(filters.chain([retries.as_str()]), offsets, with_copies)
+            ..Self::of_filters(filters.chain([retries.as_str()]), offsets, reception)
         })
     }
 
@@ -162,12 +170,12 @@ impl Backlog {
     pub(crate) fn of_filters<'a>(
         filters: impl IntoIterator<Item = &'a str>,
         offsets: Vec<(u16, Range<u64>)>,
-        with_copies: bool,
+        reception: Reception,
     ) -> Self {
         let range = |filter: &str| MatchRange {
             filter: filter.to_owned(),
             offsets: offsets.clone(),
-            with_copies,
+            reception: reception.clone(),
             qos0_from: Vec::new(),
         };
         Self { unread: filters.into_iter().map(range).collect(), ..Self::default() }

@@ -11,6 +11,7 @@ use holdfast_node_base::topic::covers;
 use holdfast_node_channel::history::HistoryRequest;
 use holdfast_node_channel::query::harm::HarmQuery;
 use holdfast_node_channel::query::{AccessDocument, Query};
+use holdfast_node_channel::reception::Reception;
 use holdfast_node_integration::assignment::IntegrationRole;
 use holdfast_node_integration::logged::{is_wanted, meets_condition};
 use holdfast_node_integration::row::{CLIENT_ID_PREFIX, CursorCommand, IntegrationRow};
@@ -189,8 +190,9 @@ impl Selection {
             backlog.unread.retain(|range| !reads(&self.settings, &range.filter));
         }
         let offsets = backlog.unread.first().map(|range| range.offsets.clone()).unwrap_or_default();
+        let every_kind = Reception { with_copies: true, ..Reception::default() };
         let still_read =
-            Backlog::of_filters(self.settings.subscriptions().map(|(filter, _)| filter), offsets, true);
+            Backlog::of_filters(self.settings.subscriptions().map(|(filter, _)| filter), offsets, every_kind);
         let (mut count, kept) = backlog.split(api, &still_read, deadline).await?;
         if !reads_content {
             return Ok(count);

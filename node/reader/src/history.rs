@@ -261,14 +261,14 @@ impl HistoryReader {
             }
             Ok::<_, HistoryError>((found, partition, question.offsets))
         };
-        for MatchRange { filter: topics, offsets, with_copies, qos0_from } in ranges {
+        for MatchRange { filter: topics, offsets, reception, qos0_from } in ranges {
             let (covers, before) = (self.route.stored_cover(&topics), found.len());
             let searches = offsets.into_iter().filter_map(|(number, offsets)| {
                 let partition = self.route.numbered(number.into()).filter(|one| covers.contains(*one))?;
                 let qos0_from = qos0_from.get(partition.index()).copied().unwrap_or(0);
                 Some(search(
                     partition,
-                    FindMatches { topics: topics.clone(), offsets, with_copies, qos0_from },
+                    FindMatches { topics: topics.clone(), offsets, reception: reception.clone(), qos0_from },
                 ))
             });
             let mut rest = Vec::new();
@@ -279,7 +279,7 @@ impl HistoryReader {
             }
             if !rest.is_empty() {
                 count.is_partial = true;
-                count.rest.push(MatchRange { filter: topics.clone(), offsets: rest, with_copies, qos0_from });
+                count.rest.push(MatchRange { filter: topics.clone(), offsets: rest, reception, qos0_from });
             }
             count.by_filter.insert(topics, (found.len() - before) as u64);
         }

@@ -5,7 +5,6 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use holdfast_codec::Qos;
 use holdfast_log::ReadError;
 use holdfast_node_base::logged_message::{HistoryPosition, LoggedMessage};
 use holdfast_node_base::message::{Record, records};
@@ -13,6 +12,7 @@ use holdfast_node_base::routing::Partition;
 use holdfast_node_base::topic::dead_letter_source;
 use holdfast_node_channel::Fetch;
 use holdfast_node_channel::history::HistoryFilter;
+use holdfast_node_channel::reception::Reception;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -305,16 +305,16 @@ impl Question for OffsetsAt {
 pub(crate) struct FindMatches {
     pub(crate) topics: String,
     pub(crate) offsets: Range<u64>,
-    #[serde(default)]
-    pub(crate) with_copies: bool,
+    #[serde(flatten)]
+    pub(crate) reception: Reception,
     /// Messages of QoS 0 below this offset are left out.
     #[serde(default)]
     pub(crate) qos0_from: u64,
 }
 
 impl FindMatches {
-    fn includes(&self, offset: u64, record: &Record<'_>) -> bool {
-        self.offsets.contains(&offset) && (record.qos > Qos::AtMostOnce || offset >= self.qos0_from)
+    fn includes(&self, offset: u64, stamp: u64, record: &Record<'_>) -> bool {
+        self.offsets.contains(&offset) && self.reception.gets(record, stamp, offset < self.qos0_from)
     }
 }
 
@@ -345,19 +345,24 @@ impl Question for FindMatches {
         let bundles = reader.bundles(partition)?;
         if self.offsets.start < bundles.log_start() {
             let kept = bundles.search(self.offsets.start, std::slice::from_ref(&self.topics))?;
-            let found =
-                kept.entries.iter().flat_map(|entry| (entry.base.get()..).zip(records(&entry.payload)));
-            let included = found.filter(|(offset, record)| self.includes(*offset, record));
-            let offsets = included.map(|(offset, _)| offset).collect();
+            let mut offsets = Vec::new();
+            for entry in &kept.entries {
+                let numbered = (entry.base.get()..).zip(records(&entry.payload));
+                let included =
+                    numbered.filter(|(offset, record)| self.includes(*offset, entry.stamp.get(), record));
+                offsets.extend(included.map(|(offset, _)| offset));
+            }
             return Ok(Matches { offsets, rest: kept.through..self.offsets.end, bytes: kept.bytes });
         }
         let (first, end) = reader.bounds(partition);
         let (from, below) = (self.offsets.start.max(first), self.offsets.end.min(end));
         let mut question = ReadMessages::of_topics(&self.topics, from..below);
-        question.filter.with_copies = self.with_copies;
+        question.filter.reception = self.reception.clone();
         let answer = question.answer(partition, reader)?;
-        let included =
-            answer.messages.iter().filter(|message| self.includes(message.offset, &message.record()));
+        let included = answer
+            .messages
+            .iter()
+            .filter(|message| self.includes(message.offset, message.stamp, &message.record()));
         let offsets = included.map(|message| message.offset).collect();
         let bytes = if from < below { answer.bytes.max(1_024) } else { 0 };
         Ok(Matches { offsets, rest: answer.next..below, bytes })

@@ -361,7 +361,7 @@ impl Log {
 
     fn count(&mut self, filter: &str, offsets: Range<u64>) -> Vec<u64> {
         let mut question =
-            FindMatches { topics: filter.to_owned(), offsets, with_copies: false, qos0_from: 0 };
+            FindMatches { topics: filter.to_owned(), offsets, reception: Default::default(), qos0_from: 0 };
         let mut all = Vec::new();
         while !question.offsets.is_empty() {
             let matches = question.answer(PARTITION, &mut self.replica.history).unwrap();

@@ -264,8 +264,12 @@ fn the_history_reads_on_in_the_indexed_segment_in_which_a_gap_ends() {
     (0..3).for_each(|_| fixture.replica.index_next(PARTITION).unwrap());
     let mut history =
         PartitionReader::new(fixture.engine.reader(), Arc::clone(&fixture.cleaned), Default::default());
-    let mut question =
-        FindMatches { topics: "t/1".to_owned(), offsets: 0..u64::MAX, with_copies: false, qos0_from: 0 };
+    let mut question = FindMatches {
+        topics: "t/1".to_owned(),
+        offsets: 0..u64::MAX,
+        reception: Default::default(),
+        qos0_from: 0,
+    };
     let mut found = 0;
     while !question.offsets.is_empty() {
         let matches = question.answer(PARTITION, &mut history).unwrap();

@@ -263,7 +263,7 @@ impl Site for SimSite<'_> {
                 qos0_from: Vec::new(),
                 filter: subscription.filter.clone(),
                 offsets: (0..).zip(offsets).collect(),
-                with_copies: false,
+                reception: Default::default(),
             }
         });
         let count = self.read(|reply| HistoryRequest::Count(ranges.collect(), reply))?;

@@ -9,7 +9,8 @@ use crate::helpers::cluster::{Node, node, seconds};
 use crate::helpers::integration::Integration;
 use crate::helpers::packets::{Properties, message};
 use crate::helpers::sessions::{
-    MAXIMUM_PACKET_SIZE, MESSAGE_EXPIRY, leave_session, repeated, subscriber, wait_until_away,
+    MAXIMUM_PACKET_SIZE, MESSAGE_EXPIRY, RECEIVE_MAXIMUM, leave_session, repeated, subscriber,
+    wait_until_away,
 };
 use crate::helpers::target::Target;
 
@@ -34,6 +35,26 @@ fn a_share_counts_the_messages_that_came_back_from_a_stuck_member() {
         assert_eq!(reset("now"), [format!("gives up {count} waiting messages of {SHARE}")]);
         becomes(&node, listed, json!([[0, false, 0]]));
     }
+}
+
+#[test]
+fn only_the_messages_that_will_arrive_count_as_waiting() {
+    const NO_LOCAL: u8 = 4;
+    let node = node("");
+    let expiring = message("jobs", "").with(Properties::default().with_number(MESSAGE_EXPIRY, 5));
+    leave_session(node.client("member"), SHARE);
+    let reader = node.client("reader").durable();
+    let mut stuck = reader.clone().manual().number(RECEIVE_MAXIMUM, 1).connect();
+    stuck.subscribe("jobs", 1 | NO_LOCAL);
+    node.publish_all(repeated("jobs", 3).chain(std::iter::repeat_n(expiring, 20)));
+    stuck.publish_all(repeated("jobs", 7)).disconnect();
+    node.sleep(seconds(6));
+    // One of the three is in flight.
+    assert_eq!(node.get("clients/reader/rates")["waiting"], 2);
+    assert_eq!(delete("clients/reader?forget=true").harm(&node).messages, 3);
+    assert_eq!(delete("clients/member?forget=true").harm(&node).messages, 10);
+    assert_eq!(reader.connect().drain().len(), 3);
+    assert_eq!(node.client("member").durable().connect().drain().len(), 10);
 }
 
 /// The integration `out`, whose target is down, with 65 messages on t/a beside other traffic. Returns its settings too.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use axum::Json;
 use axum::extract::State;
 use axum::http::Method;
-use holdfast_codec::{Qos, SubscribeOptions};
+use holdfast_codec::Qos;
 use holdfast_node_api::answer::{DeliveryState, Time};
 use holdfast_node_api::page::{Page, PageQuery};
 use holdfast_node_api::rights::VIEWER;
@@ -17,6 +17,7 @@ use holdfast_node_channel::dropped_deliveries::DropCause;
 use holdfast_node_channel::history::HistoryRequest;
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::status::{CursorSubscription, SessionCursor, SessionStatus, StatusQuery};
+use holdfast_node_channel::reception::Reception;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use utoipa::{IntoParams, ToSchema};
@@ -253,7 +254,7 @@ fn best_match<'a>(
         let replayed = from.and_then(|from| HistoryPosition::parse_start(from, cluster_time::group_time()));
         if one.is_shared() {
             Match::Shared
-        } else if is_own && SubscribeOptions::from_u8(one.options).is_ok_and(|options| options.no_local) {
+        } else if is_own && one.has_no_local() {
             Match::NoLocal
         } else if is_missed(cursor, one, found) {
             Match::Missed
@@ -310,10 +311,7 @@ fn state(
 }
 
 fn has_expired(message: &LoggedMessage) -> bool {
-    message
-        .record()
-        .expiry
-        .is_some_and(|seconds| message.stamp + u64::from(seconds) * 1_000 <= cluster_time::group_time())
+    message.record().expiry_left(message.stamp, cluster_time::group_time()).is_none()
 }
 
 /// The words for the number of messages that come before one in its partition.
@@ -467,7 +465,9 @@ impl ApiState {
             DeliveryState::Sent => {
                 format!("The message was sent, and not acknowledged by {client_id}{away}.")
             }
-            _ if subscription.is_shared() => return self.shared_delivery(subscription, message).await,
+            _ if subscription.is_shared() => {
+                return self.shared_delivery(subscription, message, has_expired).await;
+            }
             DeliveryState::Acknowledged => return Ok(end.await?.step(session)),
             _ if is_missed(&session.cursor, subscription, found) => format!(
                 "{client_id} gets the message with QoS 0, so it was not kept while the client was offline. \
@@ -492,15 +492,19 @@ impl ApiState {
         &self,
         subscription: &CursorSubscription,
         message: HistoryPosition,
+        has_expired: bool,
     ) -> Result<(Option<bool>, String), Problem> {
         let share = &subscription.filter;
         let query = |reply| Query::Status(StatusQuery::Share { share: share.clone(), message, reply });
         Ok(match self.ask(query).await? {
+            Some((DeliveryState::Waiting, _)) if has_expired => {
+                (Some(false), format!("The message has expired while it waited for a member of {share}."))
+            }
             Some((DeliveryState::Waiting, next)) => {
                 let unread = Backlog::of_filters(
                     [subscription.plain()],
                     vec![(message.partition, next..u64::MAX)],
-                    false,
+                    Reception::of_receiver(share),
                 );
                 let place = place_in_line(self.count_before(unread, message).await?);
                 (Some(false), format!("The message waits for a member of {share}. It is {place}."))

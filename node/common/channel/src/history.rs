@@ -24,6 +24,7 @@ use regex::bytes::Regex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
 
+use crate::reception::Reception;
 use crate::topic_rates::{TopicBatch, TopicsAnswer, TopicsQuestion};
 
 /// User Property of a replayed message: its position, from which a client can go on.
@@ -120,9 +121,9 @@ pub struct HistoryFilter {
     /// Also selects the dead letters of that source which log cleaning has kept.
     #[serde(default)]
     pub reads_bundles: bool,
-    /// Also selects the copies of QoS 0 messages, which integrations and views read.
-    #[serde(default)]
-    pub with_copies: bool,
+    /// Also selects the records that only this receiver reads.
+    #[serde(flatten)]
+    pub reception: Reception,
 }
 
 impl HistoryFilter {
@@ -141,13 +142,13 @@ impl HistoryFilter {
             selects_all: false,
             skips_retried: false,
             reads_bundles: false,
-            with_copies: false,
+            reception: Reception::default(),
         }
     }
 
     /// Whether a record is of a kind that the filter can select.
     pub fn reads(&self, record: &Record<'_>) -> bool {
-        !record.is_copy() || self.with_copies && !record.extension.is_queued()
+        self.reception.reads(record)
     }
 
     /// Whether the filter selects a message.
@@ -191,8 +192,8 @@ pub struct MatchRange {
     pub filter: String,
     /// Numbers of partitions with their offsets.
     pub offsets: Vec<(u16, Range<u64>)>,
-    /// As in [`HistoryFilter`].
-    pub with_copies: bool,
+    /// Which of its messages count.
+    pub reception: Reception,
     /// For each partition: messages of QoS 0 below this offset are left out. Empty if none is.
     pub qos0_from: Vec<u64>,
 }

@@ -24,6 +24,7 @@ mod retained_hit;
 pub mod kafka;
 pub mod sys_topics;
 pub mod history;
+pub mod reception;
 pub mod topic_rates;
 pub mod dropped_messages;
 pub mod shared_state;

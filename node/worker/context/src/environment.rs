@@ -220,11 +220,7 @@ impl Environment {
     /// Seconds that are left of the message's expiry, if it has one; `None`: it has expired [MQTT-3.3.2-5].
     #[inline]
     pub fn expiry_left(&self, record: &Record<'_>, stamp: u64) -> Option<Option<u32>> {
-        let Some(seconds) = record.expiry else { return Some(None) };
-        let passed = self.now.group.saturating_sub(stamp) / 1_000;
-        // Only 0.6.0 stores an interval of 0. It lasts for a second, or no connected subscriber would get the message.
-        let is_alive = passed < u64::from(seconds.max(1));
-        is_alive.then(|| Some(seconds - passed as u32))
+        record.expiry_left(stamp, self.now.group)
     }
 
     /// Sends an operation to a session group.

@@ -167,6 +167,7 @@ fn cursor(session: &Session, tails: &Tails, route: Routing, topic: Option<&str>)
         subscriptions: subscriptions.take(SessionCursor::SUBSCRIPTIONS_MAX).collect(),
         next,
         qos0_from: Vec::new(),
+        publisher: Some(session.publisher),
         flights: topic
             .iter()
             .flat_map(|_| outbound.flights())

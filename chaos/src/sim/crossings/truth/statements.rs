@@ -11,8 +11,7 @@ use crate::sim::consumer::INTEGRATION;
 use crate::sim::crossings::commands::{Command, encoded};
 use crate::sim::crossings::questions::{get, respond};
 use crate::sim::crossings::{giving_up, integration};
-use crate::sim::features::message_expiry;
-use crate::sim::known_findings::{Finding, KnownFinding};
+use crate::sim::known_findings::Finding;
 use crate::sim::world::World;
 
 /// The topics that a trace may be about. No rule concerns them.
@@ -107,17 +106,11 @@ impl Statement {
         let messages = backlog().filter_map(|arrival| arrival.message);
         let retried = messages.filter(|message| round.is_retry(&self.receiver, *message)).count();
         let expired = round.expired_for(&self.receiver);
-        let kind = match stated as usize {
-            stated if stated == arrived => return None,
-            stated if stated == arrived + expired => Some(KnownFinding::CountIncludesExpired),
-            stated if stated == arrived + expired - retried => Some(KnownFinding::CountOmitsRetries),
-            _ => None,
-        };
         let witness = format!(
             "{what} of {} was {stated}, and {arrived} arrived; {retried} of them are retries, and {expired} others expired",
             self.receiver
         );
-        Some(Finding { witness, kind })
+        (stated != arrived as u64).then(|| Finding::unknown(witness))
     }
 
     fn judge_trace(&self, round: &Round<'_>, message: Message, sentence: &str) -> Option<Finding> {
@@ -128,10 +121,6 @@ impl Statement {
         let outcome = if has_arrived { "arrived" } else { "never arrived" };
         let described = round.history.describe(message);
         let witness = format!("{described} {outcome} at {}, after the trace \"{sentence}\"", self.receiver);
-        let has_expired =
-            message_expiry(&round.history.publishers[usize::from(message.publisher)].name).is_some();
-        let kind =
-            (has_expired && !has_arrived && is_said_to_wait).then_some(KnownFinding::CountIncludesExpired);
-        (!is_true).then_some(Finding { witness, kind })
+        (!is_true).then(|| Finding::unknown(witness))
     }
 }

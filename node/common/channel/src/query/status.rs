@@ -226,6 +226,8 @@ pub struct SessionCursor {
     /// Unacknowledged messages that go back to their shared subscriptions if the session ends.
     #[serde(default)]
     pub shared_flights: u64,
+    /// The hash of its client id, for No Local. `None` from a node of 0.7.0.
+    pub publisher: Option<u64>,
     /// Whether the client may read the topic now. `None`: only its authentication provider knows.
     pub allowed: Option<bool>,
 }
@@ -272,6 +274,11 @@ impl CursorSubscription {
     /// Largest QoS at which it delivers.
     pub fn qos(&self) -> Qos {
         SubscribeOptions::from_u8(self.options).unwrap_or_default().qos
+    }
+
+    /// Whether it leaves out the messages of its own client.
+    pub fn has_no_local(&self) -> bool {
+        SubscribeOptions::from_u8(self.options).is_ok_and(|options| options.no_local)
     }
 
     /// The Topic Filter without Share Name.

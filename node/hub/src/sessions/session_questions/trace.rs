@@ -49,6 +49,7 @@ pub(super) fn session(groups: &Groups, record: &SessionRecord, topic: Option<&st
         qos0_from: if misses_qos0 { vec![u64::MAX; groups.route.partitions().into()] } else { Vec::new() },
         flights: flights.filter_map(|one| Some((u16::try_from(one.partition).ok()?, one.offset))).collect(),
         shared_flights: window.flights.iter().filter(|one| one.share.is_some() && one.qos < 2).count() as u64,
+        publisher: Some(groups.meta().publisher(&record.core.client_id)),
         allowed: None,
     };
     let will_topic = record.core.will.as_ref().map(|will| will.topic.clone());

@@ -127,6 +127,16 @@ impl<'a> Record<'a> {
         self.publisher == publisher || self.author() == publisher
     }
 
+    /// Seconds that are left of its expiry, if it has one; `None`: it has expired [MQTT-3.3.2-5]. Times are group time, ms.
+    #[inline]
+    pub fn expiry_left(&self, stamp: u64, now: u64) -> Option<Option<u32>> {
+        let Some(seconds) = self.expiry else { return Some(None) };
+        let passed = now.saturating_sub(stamp) / 1_000;
+        // Only 0.6.0 stores an interval of 0. It lasts for a second, or no connected subscriber would get the message.
+        let is_alive = passed < u64::from(seconds.max(1));
+        is_alive.then(|| Some(seconds - passed as u32))
+    }
+
     /// Whether `$share/name/filter` gets it, if its topic matches.
     #[inline]
     pub fn is_for_share(&self, share: &str) -> bool {

@@ -61,7 +61,12 @@ fn no_question_about_owed_records_is_answered_with_an_index_from_before_the_cut(
     }
     let (mut log, mut history, _) = log_with_letters();
     let mut answered = || {
-        let matches = FindMatches { topics: LETTERS.into(), offsets: 0..3, with_copies: false, qos0_from: 0 };
+        let matches = FindMatches {
+            topics: LETTERS.into(),
+            offsets: 0..3,
+            reception: Default::default(),
+            qos0_from: 0,
+        };
         [
             is_answered(&letters_from(0), &mut history),
             is_answered(&MessageAt(0), &mut history),
