@@ -7,8 +7,6 @@
 /// A kind of violation whose cause is a known fault of the product.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum KnownFinding {
-    /// A durable subscriber loses messages while its role has a slip, and nobody was asked.
-    SlipLosesBacklog,
     /// A delayed message is dropped because its publisher lacks the permission when it is due, and nobody was asked.
     SlipLosesDelayed,
     /// A shared subscription without a policy drops a QoS 2 message whose member has lost the permission.
@@ -32,7 +30,6 @@ pub enum KnownFinding {
 impl KnownFinding {
     /// Each kind with its name in the output.
     pub const ALL: &[(Self, &str)] = &[
-        (Self::SlipLosesBacklog, "slip-loses-backlog"),
         (Self::SlipLosesDelayed, "slip-loses-delayed"),
         (Self::ShareDropsDenied, "share-drops-denied"),
         (Self::ShareDropsWithCleanMember, "share-drops-with-clean-member"),

@@ -11,7 +11,6 @@ const NODES: [u8; 3] = [1, 3, 5];
 /// Each known finding with a number of nodes, and the seed to try first. If a change has spoilt that seed, the search only takes
 /// longer; the test prints the new one.
 const KNOWN_FINDINGS: &[(KnownFinding, u8, u64)] = &[
-    (KnownFinding::SlipLosesBacklog, 1, 153),
     (KnownFinding::SlipLosesDelayed, 1, 177),
     (KnownFinding::ShareDropsDenied, 1, 177),
     (KnownFinding::ShareDropsWithCleanMember, 1, 159),

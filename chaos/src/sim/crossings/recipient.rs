@@ -149,15 +149,8 @@ impl Recipient<'_> {
         if self.is_share {
             return self.diagnose_loss_in_share(owed.message, retried.unwrap_or(owed.sent));
         }
-        if self.has_waited_under(Condition::Slipped, owed) {
-            let is_integration = self.name == INTEGRATION;
-            return Some(if is_integration {
-                KnownFinding::SlipLosesIntegrationBacklog
-            } else {
-                KnownFinding::SlipLosesBacklog
-            });
-        }
-        None
+        let is_dropped = self.name == INTEGRATION && self.has_waited_under(Condition::Slipped, owed);
+        is_dropped.then_some(KnownFinding::SlipLosesIntegrationBacklog)
     }
 
     fn diagnose_loss_in_share(&self, message: Message, since: Duration) -> Option<KnownFinding> {

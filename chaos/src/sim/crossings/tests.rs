@@ -137,14 +137,10 @@ fn a_reset_gives_up_no_message_that_is_sent_after_its_confirmation() {
 }
 
 #[test]
-fn a_slip_is_no_end_and_explains_only_the_loss_of_messages_that_waited_during_it() {
-    let history = history(None, &[MESSAGE]);
+fn a_slip_is_no_end() {
     let mut ledger = Ledger::default();
     ledger.begin(slipped(), second(1));
-    ledger.end(&slipped(), second(2));
-    assert_eq!(kinds(&history, &ledger), [None]);
-    ledger.begin(slipped(), second(20));
-    assert_eq!(kinds(&history, &ledger), [Some(KnownFinding::SlipLosesBacklog)]);
+    assert_eq!(kinds(&history(None, &[MESSAGE]), &ledger), [None]);
 }
 
 #[test]

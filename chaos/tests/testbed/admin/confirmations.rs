@@ -94,10 +94,14 @@ fn apply_needs_a_yes_to_accept_tokens_without_a_required_claim() {
 }
 
 #[test]
-fn a_narrower_role_needs_a_yes_only_for_waiting_messages() {
+fn a_narrower_role_needs_a_yes_only_if_a_durable_subscription_uses_what_it_takes() {
     let node = node("");
     add_users(&node, &["ann", "bob"]);
-    leave_session(device(&node, "bob"), "plant/#");
+    let mut bob = device(&node, "bob").durable().connect();
+    bob.subscribe("plant/#", 1);
+    let effects = put("access/roles/all", allowing("plnat/#")).needs_yes(&node);
+    assert_eq!(effects.last().unwrap(), "restricts the subscriptions of 1 durable session");
+    bob.disconnect();
     device(&node, "ann").connect().publish("plant/1", "");
     let effects = put("access/roles/all", allowing("office/#")).needs_yes(&node);
     assert_eq!(effects.last().unwrap(), "may drop 1 waiting message of the restricted subscriptions");

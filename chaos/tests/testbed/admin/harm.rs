@@ -173,7 +173,7 @@ fn roles_state_the_permissions_and_sessions_that_they_take() {
         [
             "takes a permission in use from 1 connected client",
             "takes from the role all the permission to receive #",
-            "restricts the subscriptions of 1 offline session",
+            "restricts the subscriptions of 1 durable session",
             "may drop 1 waiting message of the restricted subscriptions"
         ]
     );

@@ -58,7 +58,7 @@ impl Search<'_> {
         let only = self.change.users.keys().next().filter(|_| is_one_user);
         let user = only.and_then(|name| CredentialId::from_row_name(name)?.user).map(String::from);
         let (mut ended, mut ended_backlogs) = (Vec::new(), Vec::new());
-        let (mut restricted_offline, mut restricted_backlogs) = (0, Vec::new());
+        let (mut restricted, mut restricted_backlogs) = (0, Vec::new());
         let mut locked_out = 0;
         let mut from = None;
         loop {
@@ -74,8 +74,7 @@ impl Search<'_> {
                     ended.push(session.client_id.clone());
                     &mut ended_backlogs
                 } else {
-                    // The workers count the connected ones.
-                    restricted_offline += u64::from(!session.is_connected);
+                    restricted += 1;
                     &mut restricted_backlogs
                 };
                 backlogs.extend(session.has_backlog.then_some((session.client_id, lost)));
@@ -94,7 +93,13 @@ impl Search<'_> {
         give_up(api, ended.len() as u64, ended_backlogs, report).await?;
         ended.extend(self.removed_clean_members(api).await?);
         consumers::of_departures(api, &ended.iter().map(String::as_str).collect(), None, report).await?;
-        report.counted("restricts the subscriptions of", restricted_offline, "offline session");
+        if restricted > 0 {
+            // They pass over each message that arrives from now on, however soon the change is undone.
+            report.side_effect(format!(
+                "restricts the subscriptions of {}",
+                counted(restricted, "durable session")
+            ));
+        }
         let count = count_messages(api, restricted_backlogs, report.count_deadline()).await?;
         if !count.is_none() {
             // A subscription that is still allowed in part gets some of them.

@@ -56,7 +56,7 @@ pub struct DurableSession {
     pub client_id: String,
     /// Its owner, as `Subject` reads it.
     pub subject: String,
-    /// Whether its client is connected.
+    /// Whether its client is connected. Only a node of 0.7.0 reads it.
     pub is_connected: bool,
     /// The Topic Filters of its first subscriptions that are not shared.
     pub filters: Vec<String>,

@@ -86,7 +86,7 @@ pub(super) fn durable(
     for (id, record) in sessions.scan_from(after.map_or(Bound::Unbounded, Bound::Excluded)) {
         let core = &record.core;
         let is_of_user = user.is_none_or(|user| Subject::parse(&core.username).name() == Some(user));
-        if core.durable() && core.configured == 0 && is_of_user {
+        if record.has_claim() && core.configured == 0 && is_of_user {
             let own = record.subscriptions.iter().filter(|one| !one.filter.starts_with("$share/"));
             let filters: Vec<_> =
                 own.take(SessionCursor::SUBSCRIPTIONS_MAX).map(|one| one.filter.clone()).collect();
