@@ -19,8 +19,6 @@ pub enum KnownFinding {
     BridgeStuckAtForbidden,
     /// The planned move of a dispatcher delivers messages to its shared subscription again.
     MoveRepeatsInShare,
-    /// An integration that drops its dead letters gets a condition that fails on its backlog, and nobody is asked.
-    SlipLosesIntegrationBacklog,
     /// The dead letters of a share come twice if they are retried at two nodes at once.
     RetryAtTwoNodesRepeats,
     /// After a restore, a message gets a Packet Identifier of QoS 2 that its subscriber still holds.
@@ -36,7 +34,6 @@ impl KnownFinding {
         (Self::ShareDropsTooLarge, "share-drops-too-large"),
         (Self::BridgeStuckAtForbidden, "bridge-stuck-at-forbidden"),
         (Self::MoveRepeatsInShare, "move-repeats-in-share"),
-        (Self::SlipLosesIntegrationBacklog, "slip-loses-integration-backlog"),
         (Self::RetryAtTwoNodesRepeats, "retry-at-two-nodes-repeats"),
         (Self::RestoreReusesIdentifier, "restore-reuses-identifier"),
     ];

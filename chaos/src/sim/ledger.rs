@@ -18,6 +18,8 @@ pub(super) enum Condition {
     Withdrawn(String),
     /// The same by a slip in its role or its settings, and nothing was asked.
     Slipped(String),
+    /// The operator has asked for the harm that a change does to this receiver. The answer cannot count later messages.
+    Asked(String),
     /// This share name has no policy.
     NoPolicy(String),
     /// A topic rule gives messages an expiry.

@@ -17,7 +17,6 @@ const KNOWN_FINDINGS: &[(KnownFinding, u8, u64)] = &[
     (KnownFinding::ShareDropsTooLarge, 1, 159),
     (KnownFinding::BridgeStuckAtForbidden, 1, 153),
     (KnownFinding::MoveRepeatsInShare, 3, 111),
-    (KnownFinding::SlipLosesIntegrationBacklog, 1, 2),
     (KnownFinding::RestoreReusesIdentifier, 1, 67),
     (KnownFinding::RetryAtTwoNodesRepeats, 3, 81),
 ];

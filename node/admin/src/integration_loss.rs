@@ -15,7 +15,7 @@ use holdfast_node_channel::reception::Reception;
 use holdfast_node_integration::assignment::IntegrationRole;
 use holdfast_node_integration::logged::{is_wanted, meets_condition};
 use holdfast_node_integration::row::{CLIENT_ID_PREFIX, CursorCommand, IntegrationRow};
-use holdfast_node_integration::settings::IntegrationSettings;
+use holdfast_node_integration::settings::{DeadLetterAction, IntegrationSettings};
 use holdfast_node_state::access::{AccessChange, AccessKind};
 use tokio::time::Instant;
 
@@ -171,6 +171,10 @@ impl Selection {
             ("its `qos0` changed", keeps_qos0(&before.settings) && !keeps_qos0(&self.settings)),
             ("its `when` changed", self.condition.is_some() && self.condition != before.condition),
             ("its `when_error` changed", self.settings.when_error != before.settings.when_error),
+            (
+                "its `dead_letter` changed",
+                self.condition.is_some() && before.keeps_letters() && !self.keeps_letters(),
+            ),
         ];
         reasons.into_iter().find_map(|(reason, applies)| applies.then_some(reason))
     }
@@ -217,13 +221,18 @@ impl Selection {
         Ok(count)
     }
 
-    /// Whether a waiting message that a filter matches is sent, or becomes a dead letter.
+    fn keeps_letters(&self) -> bool {
+        self.settings.schedule.dead_letter != DeadLetterAction::Drop
+    }
+
+    /// Whether a waiting message that a filter matches is sent, or is kept as a dead letter.
     fn sends(&self, message: &LoggedMessage) -> bool {
         let record = message.record();
         let is_allowed =
             self.role.as_ref().is_none_or(|role| role.context().decide(Action::Subscribe, record.topic));
         let is_selected = is_wanted(&self.settings, &record)
-            && meets_condition(&self.settings, message).unwrap_or_else(|error| error.is_dead_letter);
+            && meets_condition(&self.settings, message)
+                .unwrap_or_else(|error| error.is_dead_letter && self.keeps_letters());
         record.topic.starts_with(CLIENT_ID_PREFIX)
             || is_allowed && is_selected && !drops_backlog(&self.settings)
     }

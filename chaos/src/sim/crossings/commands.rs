@@ -228,7 +228,13 @@ impl Commands {
         hosts.retain(|host| running.command.host.is_none_or(|only| only == *host));
         let Some(&host) = hosts.get(self.seed.below(hosts.len().max(1) as u64) as usize) else { return };
         let request = match running.step {
-            Step::Harm => running.command.harm_request(),
+            Step::Harm => {
+                if let Some(receiver) = running.command.harms.clone() {
+                    let now = world.recorder.at();
+                    world.recorder.ledger.begin(Condition::Asked(receiver), now);
+                }
+                running.command.harm_request()
+            }
             Step::Version => ApiRequest::new("GET", &running.command.path),
             Step::Change => return self.send_change(world, running, running.command.request(), host),
         };

@@ -27,7 +27,9 @@ impl Integration {
     /// Makes it as it was at first.
     pub(super) fn repair(&mut self, seed: &mut Seed, commands: &mut Commands) {
         let mut save = self.save(seed, Value::Null).unasked();
-        save.ends = [Condition::Withdrawn, Condition::Slipped].map(|of| of(INTEGRATION.to_owned())).into();
+        save.ends = [Condition::Withdrawn, Condition::Slipped, Condition::Asked]
+            .map(|of| of(INTEGRATION.to_owned()))
+            .into();
         commands.push(save);
         commands.push(action("resume", json!({})).unasked().repeated());
         self.is_impaired = false;

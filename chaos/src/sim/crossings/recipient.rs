@@ -146,11 +146,7 @@ impl Recipient<'_> {
         if retried.is_none() && self.was_delayed_under(Condition::Slipped, owed) {
             return Some(KnownFinding::SlipLosesDelayed);
         }
-        if self.is_share {
-            return self.diagnose_loss_in_share(owed.message, retried.unwrap_or(owed.sent));
-        }
-        let is_dropped = self.name == INTEGRATION && self.has_waited_under(Condition::Slipped, owed);
-        is_dropped.then_some(KnownFinding::SlipLosesIntegrationBacklog)
+        self.diagnose_loss_in_share(owed.message, retried.unwrap_or(owed.sent)).filter(|_| self.is_share)
     }
 
     fn diagnose_loss_in_share(&self, message: Message, since: Duration) -> Option<KnownFinding> {
@@ -190,7 +186,11 @@ impl Recipient<'_> {
         }
         let is_given_up =
             [Condition::Withdrawn, Condition::GivenUp].into_iter().any(|of| self.has_waited_under(of, owed));
-        is_given_up.then_some(End::GivenUp)
+        // An integration was told to drop what fails. Only what waited before the question needed a yes.
+        let is_dropped = self.name == INTEGRATION
+            && self.has_waited_under(Condition::Slipped, owed)
+            && self.ledger.may_hold(&Condition::Asked(INTEGRATION.to_owned()), owed.sent..owed.acknowledged);
+        (is_given_up || is_dropped).then_some(End::GivenUp)
     }
 
     /// The end of a message that was owed to a share since a time, and has neither arrived nor become a dead letter.

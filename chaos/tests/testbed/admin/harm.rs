@@ -112,6 +112,31 @@ fn an_integration_counts_the_backlog_that_its_new_filters_leave_behind() {
 }
 
 #[test]
+fn whatever_may_fail_on_the_backlog_of_an_integration_without_dead_letters_needs_a_yes() {
+    let node = node("");
+    let saved = json!({ "kind": "http", "url": "http://down/", "topics": ["t"], "dead_letter": "drop" });
+    paused(&node, "out", &saved);
+    let change = |fields| put("integrations/out", with(&saved, fields));
+    assert_eq!(change(json!({ "url": "http://down/other" })).effects(&node), HARMLESS);
+    node.publish_all((0..30).map(|_| message("t", "no JSON")));
+    assert_eq!(
+        change(json!({ "when": "payload.celsius > 20" })).needs_yes(&node),
+        ["gives up 30 waiting messages of the integration out"]
+    );
+    assert_eq!(
+        change(json!({ "url": "http://down/other" })).needs_yes(&node),
+        [
+            "may drop 30 waiting messages of the integration out: it keeps no dead letters, and its requests change"
+        ]
+    );
+    assert_eq!(change(json!({ "concurrency": 2 })).effects(&node), HARMLESS);
+    assert_eq!(
+        change(json!({ "url": "http://down/other", "dead_letter": "publish" })).effects(&node),
+        HARMLESS
+    );
+}
+
+#[test]
 fn a_bridge_states_the_filter_that_it_no_longer_receives() {
     let node = node("");
     let bridge =

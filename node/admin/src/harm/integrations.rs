@@ -13,12 +13,36 @@ use holdfast_node_integration::settings::{DeadLetterAction, IntegrationSettings,
 
 use super::change::{Change, ChangedRow};
 use super::report::Report;
+use crate::backlog::Backlog;
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 use crate::integration_loss::{
     Cause, Loss, drops_backlog, keeps_qos0, losses, partly_allowed_filters, reads,
 };
 use crate::messages::dead_letters::RetryRange;
+
+/// The settings that cannot make a request fail for good. `crate::integration_loss` counts what those for the selection leave out.
+const HARMLESS_TO_REQUESTS: [&str; 19] = [
+    "topics",
+    "events",
+    "when",
+    "when_error",
+    "role",
+    "qos0",
+    "start",
+    "retained",
+    "order_by",
+    "concurrency",
+    "window",
+    "retry",
+    "dead_letter",
+    "backlog_age",
+    "backlog_max",
+    "timeout",
+    "tls",
+    "proxy",
+    "auth",
+];
 
 /// `policy` is the one after the change.
 pub(super) async fn of_row(
@@ -37,7 +61,18 @@ pub(super) async fn of_row(
         report.gives_up_letters(letters, &label);
         return Ok(());
     };
+    let changes_requests = changes_requests(&old, &new);
     let new = IntegrationSettings::parse(&new.settings)?;
+    if changes_requests && new.schedule.dead_letter == DeadLetterAction::Drop {
+        let count =
+            Backlog::of_integration(api, row.name(), &old).await?.count(api, report.count_deadline()).await?;
+        if !count.is_none() {
+            let messages = count.words("waiting message");
+            report.side_effect(format!(
+                "may drop {messages} of {label}: it keeps no dead letters, and its requests change"
+            ));
+        }
+    }
     // Settings that this release cannot read have not run.
     let Ok(old) = IntegrationSettings::parse(&old.settings) else { return Ok(()) };
     let mut ended = ended_promises(&old, &new);
@@ -68,6 +103,14 @@ pub(super) async fn of_backlogs(api: &ApiState, change: &Change, report: &mut Re
         }
     }
     Ok(())
+}
+
+/// Whether the target gets other requests, or another target gets them. Nobody knows beforehand whether it refuses them.
+fn changes_requests(old: &IntegrationRow, new: &IntegrationRow) -> bool {
+    let mut names = old.settings.keys().chain(new.settings.keys());
+    names.any(|name| {
+        !HARMLESS_TO_REQUESTS.contains(&name.as_str()) && old.settings.get(name) != new.settings.get(name)
+    })
 }
 
 fn loses_event(old: &IntegrationSettings, new: &IntegrationSettings, kind: EventKind) -> bool {
