@@ -121,8 +121,13 @@ def queue(site, count):
     with site.mosquitto():
         leave(durable(site.at("a"), "away", version=4).subscribe("q/#", 1))
         sender = bob(site.at("a"))
-        for number in range(count):
-            sender.publish(f"q/{number % 3}", b"%d" % number)
+        # A round trip for each message would take minutes on a crowded machine. 20 is the Receive Maximum of mosquitto.
+        for first in range(0, count, 20):
+            numbers = range(first, min(first + 20, count))
+            packets = (mqtt.publish(f"q/{one % 3}", b"%d" % one, 1, 1 + one % 20, version=sender.version) for one in numbers)
+            sender.send(b"".join(packets))
+            for _ in numbers:
+                sender.expect(mqtt.PUBACK)
         sender.publish("q/0", b"%d" % count, 0).nothing()
     succeeds(*site.command())
 
