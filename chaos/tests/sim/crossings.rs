@@ -15,10 +15,10 @@ const KNOWN_FINDINGS: &[(KnownFinding, u8, u64)] = &[
     (KnownFinding::ShareDropsDenied, 1, 177),
     (KnownFinding::ShareDropsWithCleanMember, 1, 159),
     (KnownFinding::ShareDropsTooLarge, 1, 159),
-    (KnownFinding::BridgeStuckAtForbidden, 1, 153),
+    (KnownFinding::BridgeStuckAtForbidden, 1, 177),
     (KnownFinding::MoveRepeatsInShare, 3, 111),
     (KnownFinding::RestoreReusesIdentifier, 1, 67),
-    (KnownFinding::RetryAtTwoNodesRepeats, 3, 81),
+    (KnownFinding::RetryAtTwoNodesRepeats, 3, 4),
 ];
 /// Simulations for each known finding, at most.
 const SEEDS_MAX: u64 = 200;
@@ -81,4 +81,13 @@ fn a_message_in_the_first_step_of_a_round_of_truth_is_not_taken_for_a_retry() {
     let sim = Sim { scenario: Scenario::Crossings, ..Sim::new(270_110_049, 1) };
     let violations = sim.run().violations;
     assert!(violations.is_empty(), "{}\n{}", sim.rerun_command(), violations.join("\n"));
+}
+
+#[test]
+fn a_slip_needs_no_question_for_a_message_that_is_due_later_or_for_a_clean_session() {
+    for seed in [270_120_115, 270_120_634] {
+        let sim = Sim { scenario: Scenario::Crossings, ..Sim::new(seed, 1) };
+        let violations = sim.run().violations;
+        assert!(violations.is_empty(), "{}\n{}", sim.rerun_command(), violations.join("\n"));
+    }
 }

@@ -186,11 +186,21 @@ impl Recipient<'_> {
         }
         let is_given_up =
             [Condition::Withdrawn, Condition::GivenUp].into_iter().any(|of| self.has_waited_under(of, owed));
-        // An integration was told to drop what fails. Only what waited before the question needed a yes.
-        let is_dropped = self.name == INTEGRATION
-            && self.has_waited_under(Condition::Slipped, owed)
-            && self.ledger.may_hold(&Condition::Asked(INTEGRATION.to_owned()), owed.sent..owed.acknowledged);
-        (is_given_up || is_dropped).then_some(End::GivenUp)
+        let is_slipped = self.has_waited_under(Condition::Slipped, owed) && self.needs_no_question(owed);
+        (is_given_up || is_slipped).then_some(End::GivenUp)
+    }
+
+    /// Whether a change may take a message from a plain subscriber without a yes.
+    fn needs_no_question(&self, owed: Owed) -> bool {
+        if self.name != INTEGRATION {
+            // From its first end on, its sessions are clean ones. Only a durable subscription is asked for.
+            let ended = self.ledger.first_begin(&Condition::SessionEnded(self.name.to_owned()));
+            return ended.is_some_and(|ended| ended <= owed.sent);
+        }
+        // It was told to drop what fails, so only what waited before the question counts. A delayed message may come at any time.
+        let published =
+            if may_delay(self.publisher(owed.message)) { Duration::MAX } else { owed.acknowledged };
+        self.ledger.may_hold(&Condition::Asked(INTEGRATION.to_owned()), owed.sent..published)
     }
 
     /// The end of a message that was owed to a share since a time, and has neither arrived nor become a dead letter.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::{books_balance, heals, planned_move, retained_state, unwanted};
+use crate::sim::consumer::INTEGRATION;
 use crate::sim::features::{BRIDGE, CAMERA, ERASER, PRIVATE_TOPIC, SENSOR, SMALL};
 use crate::sim::features::{DELAYER, OLD_DEVICE, PROBE_TOPICS, REFUSED_TOPIC};
 use crate::sim::known_findings::{Finding, KnownFinding};
@@ -137,10 +138,27 @@ fn a_reset_gives_up_no_message_that_is_sent_after_its_confirmation() {
 }
 
 #[test]
-fn a_slip_is_no_end() {
+fn a_slip_is_no_end_for_a_durable_session() {
+    let history = history(None, &[MESSAGE]);
     let mut ledger = Ledger::default();
     ledger.begin(slipped(), second(1));
-    assert_eq!(kinds(&history(None, &[MESSAGE]), &ledger), [None]);
+    assert_eq!(kinds(&history, &ledger), [None]);
+    let ended = Condition::SessionEnded("consumer".to_owned());
+    ledger.begin(ended.clone(), second(2));
+    ledger.end(&ended, second(3));
+    assert!(balances(&history, &ledger));
+}
+
+#[test]
+fn an_integration_may_drop_without_a_yes_only_what_comes_after_the_question() {
+    for (message, asked, may_drop) in [(MESSAGE, 5, true), (MESSAGE, 20, false), (DELAYED, 20, true)] {
+        let mut history = history(None, &[message]);
+        history.subscribers[0].name = INTEGRATION.to_owned();
+        let mut ledger = Ledger::default();
+        ledger.begin(Condition::Asked(INTEGRATION.to_owned()), second(asked));
+        ledger.begin(Condition::Slipped(INTEGRATION.to_owned()), second(21));
+        assert_eq!(balances(&history, &ledger), may_drop, "{message:?}, asked at second {asked}");
+    }
 }
 
 #[test]
