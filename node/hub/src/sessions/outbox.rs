@@ -251,17 +251,16 @@ fn push_will(
     let mut marked_block = Vec::new();
     let retain = will.retain && has_room_to_retain(will, groups);
     let names = will_names(client_id, will, groups, &mut block);
-    let is_marked = retain && admitted.retain;
-    let mut mark = will.mark();
-    if Fault::WillTakenForLate.is_in(groups.fault) {
-        mark.lost_at = mark.heard_at;
-    }
-    let record = admitted.with_header(Record {
-        retain,
-        order: will_order(will),
-        extension: if is_marked { WillNote::Due(mark).encode(names, &mut marked_block) } else { names },
-        ..record
-    });
+    let extension = if retain && admitted.retain {
+        let mut mark = will.mark();
+        if Fault::WillTakenForLate.is_in(groups.fault) {
+            mark.lost_at = mark.heard_at;
+        }
+        WillNote::Due(mark).encode(names, &mut marked_block)
+    } else {
+        names
+    };
+    let record = admitted.with_header(Record { retain, order: will_order(will), extension, ..record });
     let partition = groups.route.partition_of_slot(record.slot);
     proposals.push_from_outbox(partition, record, (group, number));
     proposals.add_dependencies(
