@@ -24,6 +24,6 @@ def test_a_unix_socket_serves_its_group_and_outlives_a_kill(tmp_path):
     path.write_text("precious")
     with contextlib.suppress(RuntimeError):
         node.start()
-    assert node.process.wait(20) != 0
+    assert node.process.wait(60) != 0
     assert "is not a socket" in "".join(node.lines)
     assert path.read_text() == "precious"

@@ -3,6 +3,7 @@
 API_SEED and API_EXAMPLES set the seed and the requests to each operation.
 """
 
+import json
 import os
 import pathlib
 import subprocess
@@ -66,8 +67,10 @@ def test_every_answer_is_described(tmp_path, config, methods):
     with HttpTarget() as target, running(tmp_path, "partitions = 1\n") as node:
         fill(node, target)
         key = (tmp_path / "data/operator.key").read_text().strip()
+        # Schemathesis itself would wait only ten seconds for it.
+        (tmp_path / "openapi.json").write_text(json.dumps(call(node, "GET", "openapi.json", headers=node.operator())[1]))
         result = subprocess.run(
-            [sys.executable, "-m", "schemathesis.cli", "run", f"http://{node.http}/api/v1/openapi.json",
+            [sys.executable, "-m", "schemathesis.cli", "run", "openapi.json", "--url", f"http://{node.http}",
              "--header", f"Authorization: Bearer {key}", "--checks", CHECKS, "--phases", "fuzzing", "--no-shrink",
              "--seed", os.environ.get("API_SEED", "1"), "--max-examples", os.environ.get("API_EXAMPLES", "3"),
              "--generation-database", "none", "--suppress-health-check", "all", "--request-timeout", "120",

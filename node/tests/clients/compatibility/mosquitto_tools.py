@@ -35,7 +35,7 @@ def test_versions_understand_each_other(shared, name, publisher, subscriber):
     for word in ("one", "two", "three"):
         run("pub", shared, "-V", publisher, "-q", 1, "-t", f"{name}/a", "-m", word)
     rest = [line.strip() for line in sub.stdout]
-    assert sub.wait(20) == 0
+    assert sub.wait(60) == 0
     assert [line for line in rest if line in ("one", "two", "three")] == ["one", "two", "three"]
 
 

@@ -175,7 +175,12 @@ def test_a_client_and_a_topic_show_their_newest_message_among_many_others(tab_of
 
 def test_a_search_that_does_not_finish_is_not_called_empty(tab_of, node):
     def never_finish(pattern):
-        tab.page.route(re.compile(pattern), lambda route: route.fulfill(json={"items": [], "next_cursor": "more"}))
+        # The page answers itself, for a search asks hundreds of times.
+        tab.page.evaluate("""(pattern) => {
+          const real = fetch;
+          window.fetch = async (url, options) =>
+            new RegExp(pattern).test(url) ? Response.json({ items: [], next_cursor: 'more' }) : real(url, options);
+        }""", pattern)
 
     quiet = enter(node, "quiet", durable=True)
     tab = tab_of(node).open("clients/quiet", "The log has no message from this client")

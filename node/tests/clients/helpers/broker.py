@@ -164,7 +164,7 @@ class Broker:
         if self.process.poll() is None:
             how()
             try:
-                self.process.wait(20)
+                self.process.wait(WAIT_SECONDS)
             except subprocess.TimeoutExpired:
                 self.process.kill()
                 self.process.wait()

@@ -8,10 +8,10 @@ from paho.mqtt.packettypes import PacketTypes
 from paho.mqtt.properties import Properties
 from paho.mqtt.subscribeoptions import SubscribeOptions
 from paho_loop import stop_loop
+from raw import WAIT_SECONDS
 
 V31, V311, V5 = paho.MQTTv31, paho.MQTTv311, paho.MQTTv5
 EVERY_VERSION = [V31, V311, V5]
-WAIT_SECONDS = 10
 
 
 def properties(kind, values):

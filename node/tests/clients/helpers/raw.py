@@ -4,7 +4,8 @@ import collections
 import socket
 import struct
 
-WAIT_SECONDS = 10
+# It only ends a test that hangs. Among other tests, the thread that hashes passwords gets a hundredth of a core.
+WAIT_SECONDS = 60
 CONNACK, PUBLISH, PUBACK, PUBREC, PUBREL, PUBCOMP, SUBACK, UNSUBACK = 2, 3, 4, 5, 6, 7, 9, 11
 SUBSCRIBE, UNSUBSCRIBE = 8, 10
 PINGRESP, DISCONNECT, AUTH = 13, 14, 15

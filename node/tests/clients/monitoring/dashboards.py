@@ -43,7 +43,7 @@ class Prometheus:
              "--web.listen-address=127.0.0.1:0"],
             stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True)
         threading.Thread(target=self._read, daemon=True).start()
-        assert self.listening.wait(30) and self.address, "".join(self.lines)
+        assert self.listening.wait(60) and self.address, "".join(self.lines)
 
     def _read(self):
         for line in self.process.stderr:
@@ -56,7 +56,7 @@ class Prometheus:
 
     def get(self, path, **query):
         url = f"http://{self.address}/api/v1/{path}?{urllib.parse.urlencode(query)}"
-        with urllib.request.urlopen(url, timeout=10) as answer:
+        with urllib.request.urlopen(url, timeout=60) as answer:
             return json.load(answer)["data"]
 
     def finds(self, expression):
@@ -64,7 +64,7 @@ class Prometheus:
 
     def stop(self):
         self.process.terminate()
-        self.process.wait(20)
+        self.process.wait(60)
 
 
 class Load:
@@ -109,7 +109,7 @@ def create_token(node):
         headers = {"Content-Type": "application/json", "Authorization": f"Bearer {key}"}
         url = f"http://{node.http}/api/v1/{path}"
         request = urllib.request.Request(url, json.dumps(body).encode(), headers, method=method)
-        with urllib.request.urlopen(request, timeout=20) as answer:
+        with urllib.request.urlopen(request, timeout=60) as answer:
             return answer.read()
 
     while node.get("/api/v1/cluster")[2]["feature_level"] < 2:

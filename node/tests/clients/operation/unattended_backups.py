@@ -52,7 +52,7 @@ def frozen(node):
 def expect_stop(command, how=signal.SIGTERM):
     """Nobody reads its output or closes its input, so only the signal can end it."""
     command.send_signal(how)
-    assert command.wait(20) == 1
+    assert command.wait(60) == 1
     assert b"told to stop" in command.stderr.read()
 
 
@@ -185,7 +185,7 @@ def test_a_signal_ends_the_first_process_of_a_container(tmp_path):
         statuses = (text_of(file) for file in pathlib.Path("/proc").glob("[0-9]*/status"))
         child, = (status for status in statuses if f"\nPPid:\t{parent.pid}\n" in status)
         os.kill(int(child.split("\nPid:")[1].split()[0]), signal.SIGTERM)
-        assert parent.wait(20) == 128 + signal.SIGTERM
+        assert parent.wait(60) == 128 + signal.SIGTERM
 
 
 def test_silence_ends_each_command_and_each_attempt_but_no_quiet_stream_and_no_slow_backup(tmp_path):
