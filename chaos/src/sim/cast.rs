@@ -109,9 +109,7 @@ impl Cast<'_> {
             self.add_consumer("tenant-member-0", "d/#", qos, Some("team"));
             self.add_consumer("tenant-member-1", "d/#", qos, Some("team"));
         }
-        if self.features.has(Feature::Policies) {
-            self.add_consumer(COLLECTOR, "$dead_letter_shared/#", 1, None);
-        }
+        self.add_consumer(COLLECTOR, "$dead_letter_shared/#", 1, None);
     }
 
     fn add_publishers_with_habits(&mut self) {

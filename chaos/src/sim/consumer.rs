@@ -3,6 +3,7 @@
 use holdfast_chaos_checkers::history::{History, Message};
 use holdfast_chaos_net::wire;
 use holdfast_chaos_net::wire::{Ack, Level, Packet};
+use holdfast_node_base::topic::REFUSED_LETTERS;
 
 use super::ledger::{Condition, Retry};
 use super::publisher::Publisher;
@@ -156,8 +157,8 @@ impl Consumer {
             accept(out, qos, packet_id, recorder);
             return true;
         }
-        if let Some(message) = parse_rule_letter(&name, payload) {
-            recorder.ledger.rule_letters.insert(message);
+        if let Some(message) = parse_refusal_letter(&recorder.history, &name, payload) {
+            recorder.ledger.refusal_letters.insert(message);
             accept(out, qos, packet_id, recorder);
             return true;
         }
@@ -236,12 +237,9 @@ pub(super) fn identify(history: &History, payload: &[u8]) -> Option<Message> {
     history.topics.iter().find_map(|topic| payload::decode(payload, topic.as_bytes()).ok())
 }
 
-/// The message of a dead letter of a topic rule. The checksum of its payload tells its topic.
-pub(super) fn parse_rule_letter(topic: &str, payload: &[u8]) -> Option<Message> {
-    if topic != RULE_LETTERS {
-        return None;
-    }
-    RULED_TOPICS.iter().find_map(|original| payload::decode(payload, original.as_bytes()).ok())
+/// The message of a dead letter for which a topic rule or a role has refused it.
+pub(super) fn parse_refusal_letter(history: &History, topic: &str, payload: &[u8]) -> Option<Message> {
+    identify(history, payload).filter(|_| topic == RULE_LETTERS || topic.starts_with(REFUSED_LETTERS))
 }
 
 /// Acknowledges a message that only the ledger has.

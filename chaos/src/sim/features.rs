@@ -54,7 +54,7 @@ pub(super) enum Feature {
     AbsentSessions,
     Qos2,
     Shares,
-    /// Shares have policies, and their dead letters are retried.
+    /// Shares have policies.
     Policies,
     FailingMembers,
     Delayed,

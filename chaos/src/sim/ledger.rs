@@ -9,8 +9,6 @@ use std::time::Duration;
 
 use holdfast_chaos_checkers::history::Message;
 
-use super::known_findings::Finding;
-
 /// Something that the operator or a client makes true for a while.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Condition {
@@ -95,18 +93,16 @@ pub(super) struct Arrival {
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
     pub(super) arrivals: Vec<Arrival>,
-    /// The share names whose dead letters were retried at two nodes at once, each with the time.
-    pub(super) retried_at_once: Vec<(String, Duration)>,
     /// The statements of the API that did not come true.
-    pub(super) untruths: Vec<Finding>,
+    pub(super) untruths: Vec<String>,
     /// The time at which all consumers had subscribed.
     pub(super) began: Duration,
     /// Times in which a condition may have held on some node. One that has not ended ends at `Duration::MAX`.
     periods: BTreeMap<Condition, Vec<Range<Duration>>>,
     /// By share name.
     jobs: BTreeMap<String, HashMap<Message, Job>>,
-    /// The messages whose dead letters of a topic rule have reached their collector, or are listed at the end.
-    pub(super) rule_letters: BTreeSet<Message>,
+    /// The messages that a rule or a role has refused, and whose dead letters have reached their collector, or are listed at the end.
+    pub(super) refusal_letters: BTreeSet<Message>,
     /// Whether the faults have ended, so that members fail no more.
     pub(super) is_calm: bool,
     /// The publishers that each try one node after the faults, by their indexes in the history.

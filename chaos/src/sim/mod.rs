@@ -63,7 +63,6 @@ mod bridge;
 mod bursts;
 mod recorder;
 mod ledger;
-mod known_findings;
 mod socket;
 mod trace;
 mod durability;
@@ -74,7 +73,6 @@ mod clock;
 pub use costs::{CostsArgs, LoadCounts, OpenLoad};
 pub use exchange::{ApiRequest, ApiResponse, Exchange};
 pub use http_target::{HttpTarget, TargetAnswer, TargetRequest};
-pub use known_findings::KnownFinding;
 pub use scenario::Scenario;
 pub use targets::{TargetConnection, Targets};
 pub use testbed::{STOP_PHASE, Testbed};
@@ -111,9 +109,6 @@ pub struct SimArgs {
     /// Bug to inject into the node, which the checkers must find; only in builds with debug assertions
     #[arg(long, value_parser = parse_fault)]
     pub fault: Option<Fault>,
-    /// Let the known findings of the scenario crossings fail too, and print a witness of each kind
-    #[arg(long)]
-    pub fail_on_known: bool,
 }
 
 /// One simulation.
@@ -141,8 +136,6 @@ pub struct Outcome {
     pub violations: Vec<String>,
     /// Names of the broken promises.
     pub broken: BTreeSet<&'static str>,
-    /// The violations that known faults of the product explain, by kind. They are in neither field above.
-    pub known: BTreeMap<KnownFinding, Vec<check::Violation>>,
     /// Number of injected faults, of steps of the audit, and of excuses for late messages, by kind.
     pub fault_counts: BTreeMap<&'static str, u64>,
     /// The history that was checked.
@@ -241,9 +234,8 @@ impl Sim {
         };
         let loses_site = is_crossed && features::Features::draw(&self).has(features::Feature::LostSite);
         if loses_site {
-            crossed.extend(
-                crossings::lost_site::run(&mut world).into_iter().map(|finding| ("restore", finding)),
-            );
+            let witnesses = crossings::lost_site::run(&mut world).into_iter();
+            crossed.extend(witnesses.map(|witness| check::Violation { promise: "restore", witness }));
             *fault_counts.entry("restores of a backup").or_default() += 1;
         }
         let is_audited = !incomplete && !loses_site && audit::is_due(&self);
@@ -270,14 +262,14 @@ impl Sim {
         excused.iter().for_each(|_| excuses.add_full_disk());
         fault_counts.extend(excuses.counts());
         audit.steps.iter().for_each(|step| *fault_counts.entry(step).or_default() += 1);
-        let known = split_off_known(crossed, &mut found);
+        found.extend(crossed);
         let broken = found.iter().chain(&audit.violations).map(|found| found.promise).collect();
         violations
             .extend(found.iter().take(WITNESSES_MAX).map(|violation| with_excerpt(violation, &history)));
         // The history has no events of the audit.
         violations.extend(audit.violations.iter().map(ToString::to_string));
-        let summary = self.summary(&history, &world.counts, &audit.steps, &excuses, &known);
-        Outcome { summary, violations, broken, known, fault_counts, history }
+        let summary = self.summary(&history, &world.counts, &audit.steps, &excuses);
+        Outcome { summary, violations, broken, fault_counts, history }
     }
 
     /// Totals and the digest of the history, in one line.
@@ -287,17 +279,13 @@ impl Sim {
         counts: &world::Counts,
         audited: &[&str],
         excuses: &check::Excuses,
-        known: &BTreeMap<KnownFinding, Vec<check::Violation>>,
     ) -> String {
-        let known: Vec<_> =
-            known.iter().map(|(kind, found)| format!("{} {}", found.len(), kind.name())).collect();
-        let known = if known.is_empty() { String::new() } else { format!("; known: {}", known.join(", ")) };
         let count = |wanted: fn(&EventKind) -> bool| {
             history.events.iter().filter(|event| wanted(&event.kind)).count()
         };
         format!(
             "seed {} nodes {} steps {}: {} sent, {} acknowledged, {} delivered, {} connections, {} takeovers, {} crashes \
-             ({} while starting), {} stops, {} clock jumps, {} entries read, {} events; {}; excused: {excuses}{known}; digest {:016x}",
+             ({} while starting), {} stops, {} clock jumps, {} entries read, {} events; {}; excused: {excuses}; digest {:016x}",
             self.seed,
             self.nodes,
             self.steps,
@@ -336,7 +324,6 @@ impl SimArgs {
             return Err(io::Error::other("--fault needs a build with debug assertions"));
         }
         let mut fault_counts: BTreeMap<&'static str, u64> = BTreeMap::new();
-        let mut known_counts = BTreeMap::new();
         if self.trace {
             trace::begin();
         }
@@ -356,53 +343,15 @@ impl SimArgs {
                 .fault_counts
                 .iter()
                 .for_each(|(fault, times)| *fault_counts.entry(fault).or_default() += times);
-            outcome.known.keys().for_each(|kind| *known_counts.entry(*kind).or_default() += 1);
-            is_kept = self.print_violations(sim(seed), &outcome, out)?;
+            is_kept = outcome.violations.is_empty();
             if !is_kept {
+                writeln!(out, "{}\n{}", sim(seed).rerun_command(), outcome.violations.join("\n"))?;
                 break;
             }
         }
         print_fault_counts(&fault_counts)?;
-        print_known_counts(&known_counts)?;
         Ok(is_kept)
     }
-
-    /// Prints what makes a simulation fail, behind the command that repeats it. Returns whether it has passed.
-    fn print_violations(&self, sim: Sim, outcome: &Outcome, out: &mut dyn Write) -> io::Result<bool> {
-        let mut violations = outcome.violations.clone();
-        if self.fail_on_known {
-            for (kind, found) in &outcome.known {
-                violations.push(format!(
-                    "known as {}: {}",
-                    kind.name(),
-                    with_excerpt(&found[0], &outcome.history)
-                ));
-            }
-        }
-        if violations.is_empty() {
-            return Ok(true);
-        }
-        let flag = if self.fail_on_known { " --fail-on-known" } else { "" };
-        writeln!(out, "{}{flag}", sim.rerun_command())?;
-        violations.iter().try_for_each(|violation| writeln!(out, "{violation}"))?;
-        Ok(false)
-    }
-}
-
-/// Adds the violations of the scenario `crossings` to `found`, and returns those of known kinds instead.
-fn split_off_known(
-    findings: Vec<(&'static str, known_findings::Finding)>,
-    found: &mut Vec<check::Violation>,
-) -> BTreeMap<KnownFinding, Vec<check::Violation>> {
-    let mut known: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for (promise, finding) in findings {
-        let violation = check::Violation { promise, witness: finding.witness };
-        match finding.kind {
-            Some(kind) => known.entry(kind).or_default().push(violation),
-            None => found.push(violation),
-        }
-    }
-    known
 }
 
 /// A violation with the events around it.
@@ -430,13 +379,6 @@ fn take_fault_counts(world: &mut world::World) -> BTreeMap<&'static str, u64> {
 /// Prints the number of injected faults to stderr.
 fn print_fault_counts(fault_counts: &BTreeMap<&'static str, u64>) -> io::Result<()> {
     fault_counts.iter().try_for_each(|(fault, times)| writeln!(io::stderr(), "{times:>12} {fault}"))
-}
-
-/// Prints to stderr how many seeds have had each known finding.
-fn print_known_counts(seeds: &BTreeMap<KnownFinding, u64>) -> io::Result<()> {
-    seeds.iter().try_for_each(|(kind, seeds)| {
-        writeln!(io::stderr(), "{seeds:>12} seeds with the known finding {}", kind.name())
-    })
 }
 
 fn parse_fault(name: &str) -> Result<Fault, String> {

@@ -1,51 +1,24 @@
 //! Simulations in which features meet, and an operator acts under traffic.
 
-use std::collections::BTreeSet;
-
-use holdfast_chaos::sim::{KnownFinding, Outcome, Scenario, Sim};
+use holdfast_chaos::sim::{Outcome, Scenario, Sim};
 
 use crate::promises::further_seeds;
 
 /// Sizes of the cluster, which the seeds take in turn. Their number is odd, so each meets both modes of replicas.
 const NODES: [u8; 3] = [1, 3, 5];
-/// Each known finding with a number of nodes, and the seed to try first. If a change has spoilt that seed, the search only takes
-/// longer; the test prints the new one.
-const KNOWN_FINDINGS: &[(KnownFinding, u8, u64)] = &[
-    (KnownFinding::SlipLosesDelayed, 1, 177),
-    (KnownFinding::ShareDropsDenied, 1, 177),
-    (KnownFinding::ShareDropsWithCleanMember, 1, 159),
-    (KnownFinding::ShareDropsTooLarge, 1, 159),
-    (KnownFinding::BridgeStuckAtForbidden, 1, 177),
-    (KnownFinding::MoveRepeatsInShare, 3, 111),
-    (KnownFinding::RestoreReusesIdentifier, 1, 67),
-    (KnownFinding::RetryAtTwoNodesRepeats, 3, 4),
-];
-/// Simulations for each known finding, at most.
-const SEEDS_MAX: u64 = 200;
 
 #[test]
-fn simulations_still_find_each_known_finding() {
-    let mut found = BTreeSet::new();
-    let mut counted = BTreeSet::new();
-    for &(kind, nodes, first_seed) in KNOWN_FINDINGS {
-        let mut seeds = [first_seed].into_iter().chain(1..=SEEDS_MAX);
-        while !found.contains(&kind)
-            && let Some(seed) = seeds.next()
-        {
-            let sim = Sim { scenario: Scenario::Crossings, ..Sim::new(seed, nodes) };
-            let Outcome { known, fault_counts, .. } = sim.run();
-            counted.extend(fault_counts.into_keys());
-            for new in known.into_keys().filter(|kind| found.insert(*kind)) {
-                eprintln!("(KnownFinding::{new:?}, {nodes}, {seed}),");
-            }
+fn the_oracle_of_truth_judges_each_kind_of_statement() {
+    // It passes over an answer that it cannot read, as after a renamed field.
+    let mut unjudged = vec!["counts of waiting messages", "harms", "traces"];
+    for seed in 1..=50 {
+        let counts = Sim { scenario: Scenario::Crossings, ..Sim::new(seed, 1) }.run().fault_counts;
+        unjudged.retain(|statements| !counts.contains_key(&*format!("{statements} that were judged")));
+        if unjudged.is_empty() {
+            return;
         }
     }
-    let missed: Vec<_> = KnownFinding::ALL.iter().filter(|(kind, _)| !found.contains(kind)).collect();
-    assert!(missed.is_empty(), "delete a kind whose fault is mended, and give a new one a seed: {missed:?}");
-    // The oracle of truth passes over an answer that it cannot read, as after a renamed field.
-    for statements in ["counts of waiting messages", "harms", "traces"] {
-        assert!(counted.contains(&*format!("{statements} that were judged")), "no {statements} were judged");
-    }
+    panic!("never judged: {unjudged:?}");
 }
 
 #[test]

@@ -93,6 +93,17 @@ const FOUND_AT_ONCE: &[Planted] = &[
     (Fault::WillTakenForLate, "retained_state", 1, 19),
     (Fault::RepeatIgnoresNoLocal, "it has No Local", 1, 88),
     (Fault::FloorIgnoresResumed, "books_balance", 1, 44),
+    (Fault::ShareDropsUndelivered, "books_balance", 1, 1),
+    (Fault::RefusalDisconnects, "stay behind the forbidden", 1, 1),
+    (Fault::DelayDropsForbidden, "books_balance", 1, 1),
+    (Fault::RetryWithoutToken, "times without a fault", 3, 1),
+    (Fault::MoveForgetsFinished, "planned_move", 3, 1),
+    (Fault::RestoreKeepsIdentifiers, "has the identifier", 1, 1),
+    (Fault::RestrictionIsHarmless, "books_balance", 1, 1),
+    (Fault::DropIsHarmless, "books_balance", 1, 1),
+    (Fault::CountIncludesExpired, "truth", 1, 1),
+    (Fault::CountOmitsRetries, "truth", 1, 1),
+    (Fault::DrainedAsReserve, "truth", 3, 1),
     (Fault::AckBeforeSync, "history_agrees", 1, 14),
     (Fault::ForgetTokens, "replay_agrees", 3, 1),
     (Fault::StartNotAdded, "backlog_agrees", 1, 68),
@@ -134,6 +145,17 @@ fn scenario_of(fault: Fault) -> Scenario {
         | Fault::WillTakenForLate
         | Fault::RepeatIgnoresNoLocal
         | Fault::FloorIgnoresResumed
+        | Fault::ShareDropsUndelivered
+        | Fault::RefusalDisconnects
+        | Fault::DelayDropsForbidden
+        | Fault::RetryWithoutToken
+        | Fault::MoveForgetsFinished
+        | Fault::RestoreKeepsIdentifiers
+        | Fault::RestrictionIsHarmless
+        | Fault::DropIsHarmless
+        | Fault::CountIncludesExpired
+        | Fault::CountOmitsRetries
+        | Fault::DrainedAsReserve
         | Fault::ForgetKeepsSession => Scenario::Crossings,
         _ => Scenario::Standard,
     }

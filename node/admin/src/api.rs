@@ -28,6 +28,7 @@ pub(crate) fn routes(api: Arc<ApiState>) -> Routes {
     accounts::add(&mut routes);
     clients::add(&mut routes);
     cluster::add(&mut routes);
+    crate::dead_letters::add(&mut routes);
     crate::harm::add(&mut routes);
     integrations::add(&mut routes);
     crate::kafka::add(&mut routes);

@@ -9,6 +9,7 @@ use holdfast_codec::Qos;
 use holdfast_node_api::answer::SharedSubscription;
 use holdfast_node_api::format::counted;
 use holdfast_node_api::kafka::ViewLag;
+use holdfast_node_base::fault::Fault;
 use holdfast_node_base::topic::overlaps;
 use holdfast_node_channel::history::{HistoryRequest, MatchCount, MatchRange};
 use holdfast_node_channel::query::Query;
@@ -229,6 +230,12 @@ impl Backlog {
         let mut found = MatchCount::default();
         let mut rest = self.unread.clone();
         rest.retain(|range| !range.offsets.is_empty());
+        if api.has_fault(Fault::CountIncludesExpired).await {
+            rest.iter_mut().for_each(|range| range.reception.unexpired_at = None);
+        }
+        if api.has_fault(Fault::CountOmitsRetries).await {
+            rest.iter_mut().for_each(|range| range.reception.name = None);
+        }
         while !rest.is_empty() {
             let part = api.read(|reply| HistoryRequest::Count(rest, reply)).await?;
             found.positions.extend(part.positions);

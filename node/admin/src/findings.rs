@@ -63,6 +63,8 @@ finding_codes! {
         "Their clients do not get each other's messages. Keep one cluster: stop all nodes of the others, run `holdfast set-aside` on each, and start them again.";
     DiskFull = "disk_full", Bad, Threat, [],
         "Free space on its disk, or remove absent sessions that hold messages back.";
+    BacklogRefused = "backlog_refused", Bad, Threat, [DiskFull],
+        "Add disk space, or let it read its backlog.";
     MemoryLow = "memory_low", Bad, Threat, [],
         "Remove sessions or retained messages, or add memory. Quotas of roles prevent it.";
     ThreadStuck = "thread_stuck", Bad, Threat, [],
@@ -154,6 +156,7 @@ finding_codes! {
         "Check the logs of the members. Attempts count only while other messages succeed, so make a QoS 1 message a dead letter with `holdfast shared give-up`. QoS 2 stays until its session is deleted.";
     SharedDeadLetters = "shared_dead_letters", Warn, Threat, [], "";
     DeadLetters = "dead_letters", Warn, Threat, [], "";
+    RefusedDeadLetters = "refused_dead_letters", Warn, Acceptable, [], "";
     IntegrationFailing = "integration_failing", Warn, Threat, [], "";
     IntegrationWhenErrors = "integration_when_errors", Warn, Threat, [], "";
     IntegrationPaused = "integration_paused", Warn, Threat, [], "";

@@ -29,6 +29,7 @@ mod harm;
 mod resources;
 mod cluster;
 mod kafka;
+mod dead_letters;
 mod integrations;
 mod shared;
 mod clients;

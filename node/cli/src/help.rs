@@ -6,7 +6,10 @@ use clap::Command;
 
 const GROUPS: [(&str, &str); 9] = [
     ("Run and watch", "start check-config check-upgrade status mute ready events rates"),
-    ("Messages", "publish subscribe request messages retained delayed topics trace topic-rule integration"),
+    (
+        "Messages",
+        "publish subscribe request messages retained delayed topics trace dead-letter topic-rule integration",
+    ),
     ("Clients", "clients client subscriptions shared shared-policy refusals"),
     ("Kafka consumers", "view group"),
     ("Client access", "user role block provider cert-rule limits access passwd cert"),
@@ -66,6 +69,9 @@ const EXAMPLES: &[&str] = &[
     "subscriptions --topic plant/7/order",
     "delayed list 'plant/#'",
     "delayed cancel --filter plant/7/light",
+    "dead-letter list refused:pump-07",
+    "dead-letter retry refused:pump-07 --from 1h",
+    "dead-letter discard refused:pump-07 --to 1h",
     "shared list",
     "shared set workers --ack-timeout 5m --attempts-max 5 --strategy hash_topic",
     "shared policies",

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_node_base::message::{Generation, PackedRecords, Record, Token};
+use holdfast_codec::Qos;
+use holdfast_node_base::message::{PackedRecords, Record, Token};
 use holdfast_node_base::routing::{Partition, Routing};
 use holdfast_node_channel::query::append::{Append, Writer};
 use holdfast_node_channel::query::publish_outcome::{PublishOutcome, PublishReply};
@@ -19,9 +20,15 @@ impl Hub {
             return;
         }
         let is_stopped = |record: Record<'_>| {
-            record.dead_letter_source().is_some_and(|source| self.shared.dead_letters.is_stopped(source))
+            let source = record.dead_letter_source().filter(|_| !record.is_bounded_letter());
+            source.is_some_and(|source| self.shared.dead_letters.is_stopped(source))
         };
-        if entry.records().any(is_stopped) {
+        let feeds_refused_backlog = |record: Record<'_>| {
+            matches!(writer, Writer::Api | Writer::Delayed)
+                && record.qos > Qos::AtMostOnce
+                && self.shared.refused_backlogs.refuses(record.topic, self.groups.route)
+        };
+        if entry.records().any(|record| is_stopped(record) || feeds_refused_backlog(record)) {
             let _ = reply.send(PublishOutcome::Full);
             return;
         }
@@ -55,7 +62,7 @@ impl Hub {
         });
     }
 
-    /// Leaves out the outputs of a republish integration that it has stored before a reshape. The new partition lacks their tokens.
+    /// Leaves out the retries and republished messages that were stored before a reshape. The new partition lacks their tokens.
     fn propose_unless_sealed_has(
         &mut self,
         partition: Partition,
@@ -81,14 +88,14 @@ impl Hub {
     }
 }
 
-/// The tokens of outputs whose source message is in a sealed partition, by each partition that has had their topic since.
+/// The tokens of records whose source message is in a sealed partition, by each partition that has had their topic since.
 fn former_tokens(route: Routing, records: &PackedRecords) -> BTreeMap<Partition, Vec<Token>> {
     let mut tokens: BTreeMap<Partition, Vec<Token>> = BTreeMap::new();
     if !route.has_sealed() {
         return tokens;
     }
     for (topic, token) in records.records().filter_map(|record| Some((record.topic, record.token?))) {
-        let Some(source) = Generation::source_partition(token) else { continue };
+        let Some(source) = token.source_partition() else { continue };
         for former in route.generations().skip(1).take_while(|former| source < former.partitions()) {
             tokens.entry(former.partition(topic)).or_default().push(token);
         }

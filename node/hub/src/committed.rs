@@ -247,7 +247,7 @@ impl Hub {
                     self.serving =
                         Some(Serving::new(boot, earlier, self.lease.length(), &self.groups, known));
                     self.clock.boot_granted(self.lease.requested_at());
-                    self.clock.settle(self.groups.meta().count());
+                    self.settle_clock();
                     // Nodes that wait for their group time settle by this status.
                     self.peers.send_status_soon();
                 }
@@ -339,6 +339,7 @@ impl Hub {
     /// Links only to the releases that the feature level lets this one run beside, and gives up a boot epoch of an older cluster.
     pub(crate) fn shut_out_old_releases(&mut self) {
         let meta = self.groups.meta();
+        self.shared.set_feature_level(meta.presumed_level());
         self.peers.net().set_protocol_min(feature_level::protocol_min(meta, self.groups.node));
         if self.nodes.forced_raise(meta).is_some() {
             self.stop_serving(&feature_level::full_stop_advice(meta));

@@ -127,6 +127,13 @@ pub struct Hub {
 }
 
 impl Hub {
+    /// Settles group time, if the node has heard enough.
+    fn settle_clock(&mut self) {
+        let meta = self.groups.meta();
+        let has_recovered = self.shared.recovered_at.load(std::sync::atomic::Ordering::Acquire) > 0;
+        self.clock.settle(meta.count(), has_recovered || self.nodes.is_recovering(meta));
+    }
+
     /// Number of this node.
     pub fn node(&self) -> u64 {
         self.groups.node.get()
@@ -174,6 +181,7 @@ impl Hub {
             maintenance: &self.maintenance,
             now: self.clock.now(),
             is_time_settled: self.clock.is_settled(),
+            clock_doubt: self.clock.doubt(),
             wide_filters: self.feeds.local.wide_len(),
         }
     }

@@ -271,7 +271,8 @@ fn begin(hub: &mut Hub, single_node: bool) -> Result<(), OpenError> {
 
 fn shared_state(config: &HubConfig, route: Routing) -> Arc<SharedState> {
     let shared = SharedState::new(route, config.workers.len(), config.members.is_empty());
-    let shared = shared.ignoring_local_replicas(config.ignore_local_replicas);
+    let mut shared = shared.ignoring_local_replicas(config.ignore_local_replicas);
+    shared.fault = config.fault;
     // After a restore or a recovery the meta group still has the former id.
     shared.demand().cluster_id.get_or_init(|| config.identity.cluster_id.clone());
     Arc::new(shared)

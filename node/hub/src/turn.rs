@@ -333,6 +333,7 @@ impl Hub {
                 (MaintenanceAction::UpdateGauges, serving) => {
                     let resent = serving.as_mut().map_or(0, |serving| serving.proposals.take_resent());
                     self.peers.traffic.resent(resent);
+                    crate::storage::largest_backlogs::update(self);
                     set_commit_interval(self.workers.rounds.wait_max());
                     set_retained_index_bytes(self.groups.machines.retained_memory.index_bytes());
                     self.maintenance.busy.publish(now.monotonic, self.peers.net().busy_time());

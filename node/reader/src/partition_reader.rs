@@ -714,12 +714,10 @@ mod tests {
             bytes: assemble(EntryFlags::default(), &record).into(),
         };
         let own = "$dead_letter_shared/crew/jobs";
-        let mark = encode_retry_mark(&LoggedMessage {
-            partition,
-            offset: 70_000,
-            stamp: 0,
-            record: encode(own).into(),
-        });
+        let mark = encode_retry_mark(
+            &LoggedMessage { partition, offset: 70_000, stamp: 0, record: encode(own).into() },
+            holdfast_node_base::routing::Routing::new(1, 1),
+        );
         let traffic = || std::iter::repeat_n(messages(500), 140);
         let letters = [own, "$dead_letter_shared/other/jobs"].map(encode).map(entry);
         let bodies = traffic()

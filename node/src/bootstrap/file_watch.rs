@@ -1,4 +1,5 @@
-//! The thread `files`. It finds the files with which this node would not start again, and reloads the CAs of the system.
+//! The thread `files`. It finds the files with which this node would not start again, reloads the CAs of the system
+//! and keeps the ballast.
 //!
 //! Invariant: nothing waits for it, not even a stop. It may hang in a file, and the watchdog then reports it as stuck.
 
@@ -18,6 +19,7 @@ use holdfast_node_hub::OpenedHub;
 use holdfast_node_integration::connection::system_ca;
 
 use super::NodeError;
+use super::ballast::Ballast;
 use super::next_start::NextStart;
 use super::threads::named;
 
@@ -43,7 +45,8 @@ impl FileWatch {
         let has_pipe = next_start.paths().iter().any(|path| is_pipe(path));
         let check = (!has_pipe).then_some(StartCheck { next_start, passed: None, shared });
         let (wake, woken) = mpsc::channel();
-        named("files", move || run(check, &woken, &progress))?;
+        let ballast = Ballast::new(config);
+        named("files", move || run(check, &ballast, &woken, &progress))?;
         Ok(Self(wake))
     }
 
@@ -54,7 +57,7 @@ impl FileWatch {
     }
 }
 
-fn run(mut check: Option<StartCheck>, woken: &Receiver<()>, progress: &Progress) {
+fn run(mut check: Option<StartCheck>, ballast: &Ballast, woken: &Receiver<()>, progress: &Progress) {
     for round in 1_u64.. {
         let is_requested = match progress.idle(|| woken.recv_timeout(housekeeping::period(CHECK_INTERVAL))) {
             Ok(()) => true,
@@ -64,6 +67,7 @@ fn run(mut check: Option<StartCheck>, woken: &Receiver<()>, progress: &Progress)
         if let Some(check) = &mut check {
             check.run();
         }
+        ballast.grow();
         if is_requested || round.is_multiple_of(CHECKS_PER_CA_LOAD) {
             system_ca::load();
         }

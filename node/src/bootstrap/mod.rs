@@ -6,6 +6,7 @@ mod unread_settings;
 mod file_check;
 mod foreign_cluster;
 mod descriptors;
+mod ballast;
 mod disk_size;
 mod formation;
 mod link_certificates;

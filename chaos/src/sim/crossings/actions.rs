@@ -48,7 +48,7 @@ const ACTIONS: [(Action, Option<Feature>, u64); 10] = [
     (Action::Permission, Some(Feature::Withdrawals), 80),
     (Action::Policy, Some(Feature::Policies), 10),
     (Action::TopicRule, Some(Feature::TopicRules), 10),
-    (Action::DeadLetters, Some(Feature::Policies), 10),
+    (Action::DeadLetters, Some(Feature::Shares), 10),
     (Action::Integration, Some(Feature::Integration), 12),
     (Action::Absence, Some(Feature::AbsentSessions), 20),
     (Action::Stop, Some(Feature::OrderlyStops), 4),

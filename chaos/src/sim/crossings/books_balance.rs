@@ -5,11 +5,10 @@ use std::collections::HashSet;
 
 use super::recipient::{Owed, recipients};
 use crate::sim::features::ERASER;
-use crate::sim::known_findings::Finding;
 use crate::sim::ledger::Ledger;
 use holdfast_chaos_checkers::history::{EventKind, History, Message, OrderEvent};
 
-pub(super) fn check(history: &History, ledger: &Ledger) -> Vec<Finding> {
+pub(super) fn check(history: &History, ledger: &Ledger) -> Vec<String> {
     let mut findings = Vec::new();
     let recipients = recipients(history, ledger);
     let repeated = repeated(history);
@@ -18,11 +17,9 @@ pub(super) fn check(history: &History, ledger: &Ledger) -> Vec<Finding> {
         for recipient in recipients.iter().filter(|recipient| recipient.reads(owed.message)) {
             let name = recipient.name;
             if let Some(other_end) = recipient.second_end(owed, repeated.contains(&owed.message)) {
-                findings
-                    .push(Finding::unknown(format!("{} reached {name}, although {other_end}", describe())));
+                findings.push(format!("{} reached {name}, although {other_end}", describe()));
             } else if recipient.end(owed).is_none() {
-                let witness = format!("{} never reached {name}, and is no dead letter", describe());
-                findings.push(Finding { witness, kind: recipient.diagnose_loss(owed) });
+                findings.push(format!("{} never reached {name}, and is no dead letter", describe()));
             }
         }
     }

@@ -6,11 +6,10 @@ use std::collections::HashSet;
 use super::books_balance::owed;
 use super::recipient::recipients;
 use crate::sim::features::PROBE_TOPICS;
-use crate::sim::known_findings::{Finding, KnownFinding};
 use crate::sim::ledger::{Ledger, StuckBridge};
 use holdfast_chaos_checkers::history::{EventKind, History};
 
-pub(super) fn check(history: &History, ledger: &Ledger) -> Vec<Finding> {
+pub(super) fn check(history: &History, ledger: &Ledger) -> Vec<String> {
     let mut broken = refusing_nodes(history, ledger);
     let mut probes = owed(history, ledger);
     probes.retain(|owed| ledger.probes.contains(&owed.message.publisher));
@@ -24,14 +23,10 @@ pub(super) fn check(history: &History, ledger: &Ledger) -> Vec<Finding> {
             ));
         }
     }
-    let stuck = ledger.stuck_bridge.map(|StuckBridge { forbidden, behind }| Finding {
-        witness: format!(
-            "{behind} allowed messages stay behind the forbidden {}",
-            history.describe(forbidden)
-        ),
-        kind: Some(KnownFinding::BridgeStuckAtForbidden),
-    });
-    broken.into_iter().map(Finding::unknown).chain(stuck).collect()
+    broken.extend(ledger.stuck_bridge.map(|StuckBridge { forbidden, behind }| {
+        format!("{behind} allowed messages stay behind the forbidden {}", history.describe(forbidden))
+    }));
+    broken
 }
 
 /// Describes each probe for which a topic has taken no message.

@@ -21,7 +21,6 @@ use crate::sim::consumer::Lifetime;
 use crate::sim::exchange::ApiRequest;
 use crate::sim::features::{COLLECTOR, ERASER, may_delay, message_expiry, packet_bytes_max};
 use crate::sim::host::Host;
-use crate::sim::known_findings::{Finding, KnownFinding};
 use crate::sim::node_config::NodeConfig;
 use crate::sim::node_files::NodeFiles;
 use crate::sim::several_nodes::wait_until_quiet;
@@ -36,7 +35,7 @@ const PARTS: [(BackupPart, &str); 3] =
     [(BackupPart::Sessions, "sessions"), (BackupPart::Partitions, "partitions"), (BackupPart::Meta, "meta")];
 
 /// All is quiet before it.
-pub(in crate::sim) fn run(world: &mut World) -> Vec<Finding> {
+pub(in crate::sim) fn run(world: &mut World) -> Vec<String> {
     let first_event = world.recorder.history.events.len();
     let subscribers = durable_subscribers(world);
     let absent: Vec<usize> =
@@ -192,7 +191,7 @@ impl Course {
         self.events.iter().filter_map(select).collect()
     }
 
-    fn find_losses(&self, world: &World, subscriber: &Subscriber) -> Vec<Finding> {
+    fn find_losses(&self, world: &World, subscriber: &Subscriber) -> Vec<String> {
         let history = &world.recorder.history;
         let new = self.messages(|event| match event.kind {
             EventKind::Sent(message) if event.at > self.lost => Some(message),
@@ -234,18 +233,13 @@ impl Course {
                 && publisher.name != ERASER
         };
         let lost = owed.difference(&delivered).filter(is_certain);
-        let lost = lost.map(|message| {
-            Finding::unknown(format!("after a restore, {} never reached {name}", describe(message)))
-        });
+        let lost = lost.map(|message| format!("after a restore, {} never reached {name}", describe(message)));
         let reused = self.events.iter().filter_map(|event| match &event.kind {
             EventKind::Reused { subscriber: to, packet_id, came, .. } if *to == subscriber.index => {
-                Some(Finding {
-                    witness: format!(
-                        "{} has the identifier {packet_id}, which {name} holds, and is discarded",
-                        describe(came)
-                    ),
-                    kind: (event.at > self.lost).then_some(KnownFinding::RestoreReusesIdentifier),
-                })
+                Some(format!(
+                    "{} has the identifier {packet_id}, which {name} holds, and is discarded",
+                    describe(came)
+                ))
             }
             _ => None,
         });

@@ -20,7 +20,7 @@ mod permissions;
 mod integration;
 mod giving_up;
 mod retries;
-mod rule_letters;
+mod refusal_letters;
 mod commands;
 mod questions;
 mod stops;
@@ -31,7 +31,6 @@ use super::client::{Client, Role};
 use super::faults::FaultRates;
 use super::features::{Feature, Features, PROBE, PROBE_TOPICS};
 use super::host::Presence;
-use super::known_findings::Finding;
 use super::ledger::Ledger;
 use super::node_files::NodeFiles;
 use super::operator::Operator;
@@ -42,6 +41,7 @@ use super::webhook::Webhook;
 use super::world::World;
 use super::{Sim, forgotten, one_node};
 use actions::Actions;
+use holdfast_chaos_checkers::check::Violation;
 use holdfast_chaos_checkers::history::{EventKind, History};
 use questions::wait;
 
@@ -63,8 +63,8 @@ const STEPS_OF_ONE_NODE: u32 = 5;
 /// Times that a node is tried. It may need some seconds to see that its disk has room again.
 const PROBES_MAX: usize = 5;
 
-/// The findings of the oracles of this scenario, each with the name of its promise.
-pub(super) fn check(history: &History, ledger: &Ledger) -> Vec<(&'static str, Finding)> {
+/// The violations that the oracles of this scenario find.
+pub(super) fn check(history: &History, ledger: &Ledger) -> Vec<Violation> {
     let oracles = [
         ("heals", heals::check(history, ledger)),
         ("books_balance", books_balance::check(history, ledger)),
@@ -73,8 +73,9 @@ pub(super) fn check(history: &History, ledger: &Ledger) -> Vec<(&'static str, Fi
         ("planned_move", planned_move::check(history, ledger)),
         ("truth", ledger.untruths.clone()),
     ];
-    let named =
-        |(promise, findings): (_, Vec<_>)| findings.into_iter().map(move |finding| (promise, finding));
+    let named = |(promise, findings): (_, Vec<_>)| {
+        findings.into_iter().map(move |witness| Violation { promise, witness })
+    };
     oracles.into_iter().flat_map(named).collect()
 }
 
@@ -101,8 +102,8 @@ pub(super) fn run(world: &mut World, sim: &Sim) {
         truth::wait_for_integration(world, &features);
         habits::read_retained(world);
     }
-    if features.has(Feature::TopicRules) && !features.has(Feature::CollectedRuleLetters) {
-        rule_letters::read_owed(world);
+    if features.has(Feature::TopicRules) || features.controls_access() {
+        refusal_letters::read_owed(world);
     }
 }
 

@@ -7,7 +7,6 @@ use holdfast_chaos_checkers::history::{EventKind, History};
 use super::books_balance::repeated;
 use super::questions::publish_for;
 use super::stops::Stops;
-use crate::sim::known_findings::{Finding, KnownFinding};
 use crate::sim::ledger::Ledger;
 use crate::sim::several_nodes::wait_until_quiet;
 use crate::sim::world::World;
@@ -27,7 +26,7 @@ pub(super) fn run(world: &mut World) {
     wait_until_quiet(world, "after the restart that ends a hand-over");
 }
 
-pub(super) fn check(history: &History, ledger: &Ledger) -> Vec<Finding> {
+pub(super) fn check(history: &History, ledger: &Ledger) -> Vec<String> {
     let mut findings = Vec::new();
     let repeated = repeated(history);
     let mut delivered = HashSet::new();
@@ -43,10 +42,10 @@ pub(super) fn check(history: &History, ledger: &Ledger) -> Vec<Finding> {
                 let facts = &history.subscribers[usize::from(*subscriber)];
                 let name = facts.group.as_ref().unwrap_or(&facts.name);
                 if !delivered.insert((name, *message)) {
-                    let witness =
-                        format!("{} reached {name} twice in a planned move", history.describe(*message));
-                    let kind = facts.group.is_some().then_some(KnownFinding::MoveRepeatsInShare);
-                    findings.push(Finding { witness, kind });
+                    findings.push(format!(
+                        "{} reached {name} twice in a planned move",
+                        history.describe(*message)
+                    ));
                 }
             }
             _ => {}

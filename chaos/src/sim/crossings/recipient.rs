@@ -9,7 +9,6 @@ use crate::sim::consumer::INTEGRATION;
 use crate::sim::features::{
     CAMERA, DELAYER, REFUSED_TOPIC, RULED, cannot_be_told, may_delay, message_expiry, packet_bytes_max,
 };
-use crate::sim::known_findings::KnownFinding;
 use crate::sim::ledger::{Condition, Job, Ledger, Retry};
 use holdfast_chaos_checkers::history::{EventKind, History, Message, PublisherFacts, SubscriberFacts};
 
@@ -104,28 +103,27 @@ impl Recipient<'_> {
         let message = owed.message;
         let job = self.job(message);
         if let Some(retried) = job.awaits_retry_since() {
-            return self.end_in_share(message, retried);
+            return self.end_in_share(retried);
         }
         if job.retry == Retry::Delivered || self.delivered.contains_key(&message) {
             return Some(End::Delivered);
         }
-        if job.dead_letters > 0 || self.ledger.rule_letters.contains(&message) {
+        if job.dead_letters > 0 || self.ledger.refusal_letters.contains(&message) {
             return Some(End::DeadLetter);
         }
         if job.is_refused && self.may_lack_policy(owed.sent) {
             return Some(End::Delivered);
         }
-        self.end_of_message(owed).or_else(|| {
-            if self.is_share { self.end_in_share(message, owed.sent) } else { self.end_in_session(owed) }
-        })
+        self.end_of_message(owed)
+            .or_else(|| if self.is_share { self.end_in_share(owed.sent) } else { self.end_in_session(owed) })
     }
 
     /// Describes the other end of a message that was delivered. `is_repeated`: the publisher has sent it twice, so a rule may have
     /// refused only one of the two.
     pub(super) fn second_end(&self, owed: Owed, is_repeated: bool) -> Option<&'static str> {
         let delivered = *self.delivered.get(&owed.message)?;
-        if self.ledger.rule_letters.contains(&owed.message) && !is_repeated {
-            return Some("it is a dead letter of a topic rule");
+        if self.ledger.refusal_letters.contains(&owed.message) && !is_repeated {
+            return Some("it was refused, and is a dead letter");
         }
         let job = self.job(owed.message);
         if job.is_repeated && job.dead_letters == 0 {
@@ -138,28 +136,6 @@ impl Recipient<'_> {
         }
         let forgotten = self.ledger.first_begin(&Condition::GivenUp(self.name.to_owned()))?;
         (owed.acknowledged < forgotten && forgotten < delivered).then_some("it was given up with the session")
-    }
-
-    /// The known fault that explains why a message has no end.
-    pub(super) fn diagnose_loss(&self, owed: Owed) -> Option<KnownFinding> {
-        let retried = self.job(owed.message).awaits_retry_since();
-        if retried.is_none() && self.was_delayed_under(Condition::Slipped, owed) {
-            return Some(KnownFinding::SlipLosesDelayed);
-        }
-        self.diagnose_loss_in_share(owed.message, retried.unwrap_or(owed.sent)).filter(|_| self.is_share)
-    }
-
-    fn diagnose_loss_in_share(&self, message: Message, since: Duration) -> Option<KnownFinding> {
-        if !self.may_lack_policy(since) {
-            return None;
-        }
-        if self.is_too_large(message) {
-            return Some(KnownFinding::ShareDropsTooLarge);
-        }
-        if self.may_be_bound_under(Condition::SessionEnded, message, since) {
-            return Some(KnownFinding::ShareDropsWithCleanMember);
-        }
-        self.may_be_bound_under(Condition::Slipped, message, since).then_some(KnownFinding::ShareDropsDenied)
     }
 
     /// The end that a message has by its own properties, or by those of its topic or publisher.
@@ -204,14 +180,8 @@ impl Recipient<'_> {
     }
 
     /// The end of a message that was owed to a share since a time, and has neither arrived nor become a dead letter.
-    fn end_in_share(&self, message: Message, since: Duration) -> Option<End> {
-        let is_reset = self.may_hold_since(Condition::GivenUp(self.name.to_owned()), since);
-        // Under a policy it would be a dead letter.
-        let is_given_up_with_member = self.may_lack_policy(since)
-            && [Condition::Withdrawn, Condition::GivenUp]
-                .into_iter()
-                .any(|of| self.may_be_bound_under(of, message, since));
-        (is_reset || is_given_up_with_member).then_some(End::GivenUp)
+    fn end_in_share(&self, since: Duration) -> Option<End> {
+        self.may_hold_since(Condition::GivenUp(self.name.to_owned()), since).then_some(End::GivenUp)
     }
 
     /// Whether a message may have waited for the whole Message Expiry Interval that its publisher gave it.
@@ -244,13 +214,6 @@ impl Recipient<'_> {
     /// Whether a subscriber was under a condition while a message may have waited for it.
     fn has_waited_under(&self, of: ConditionOf, owed: Owed) -> bool {
         self.ledger.may_hold(&of(self.name.to_owned()), owed.sent..self.passed_at(owed))
-    }
-
-    /// Whether a member under a condition may have got a QoS 2 message, which then goes to no other one [MQTT-4.8.2-5].
-    fn may_be_bound_under(&self, of: ConditionOf, message: Message, since: Duration) -> bool {
-        let may_have_got_it =
-            |member: &SubscriberFacts| member.qos == 2 && self.may_hold_since(of(member.name.clone()), since);
-        self.publisher(message).qos == 2 && self.members().any(may_have_got_it)
     }
 
     /// The time at which a subscriber first got a message that is stored behind this one in its topic. A later change is no

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use super::books_balance::repeated;
 use crate::sim::features::{ERASER, REFUSED_TOPIC, RULED};
-use crate::sim::known_findings::Finding;
 use crate::sim::ledger::{Condition, Ledger};
 use holdfast_chaos_checkers::history::{EventKind, History, Message};
 
@@ -29,7 +28,7 @@ struct Write {
 /// `None`: the topic has no retained message.
 type Value = Option<Message>;
 
-pub(super) fn check(history: &History, ledger: &Ledger) -> Vec<Finding> {
+pub(super) fn check(history: &History, ledger: &Ledger) -> Vec<String> {
     let mut topics: BTreeMap<u16, Vec<Write>> = BTreeMap::new();
     for write in publishes(history, ledger).into_iter().chain(wills(history, ledger)) {
         topics.entry(write.message.topic).or_default().push(write);
@@ -45,12 +44,12 @@ pub(super) fn check(history: &History, ledger: &Ledger) -> Vec<Finding> {
         let found = read.get(topic).copied();
         let describe = |value: Value| value.map_or("nothing".to_owned(), |message| history.describe(message));
         (!allows(writes, found)).then(|| {
-            Finding::unknown(format!(
+            format!(
                 "{} retains {}; the last write is {}",
                 history.topics[usize::from(*topic)],
                 describe(found),
                 describe(last_certain(writes).map(|write| write.message))
-            ))
+            )
         })
     };
     topics.iter().filter_map(judge).collect()
@@ -89,13 +88,13 @@ fn publishes(history: &History, ledger: &Ledger) -> Vec<Write> {
     }
     // Of a message that was sent twice, a rule may have refused only one copy.
     let repeated = repeated(history);
-    writes.retain(|message, _| !ledger.rule_letters.contains(message) || repeated.contains(message));
+    writes.retain(|message, _| !ledger.refusal_letters.contains(message) || repeated.contains(message));
     for write in writes.values_mut() {
         let topic = &history.topics[usize::from(write.message.topic)];
         let was_published_under = |condition| ledger.may_hold(&condition, write.begin..write.end);
         let may_be_dropped = topic == REFUSED_TOPIC && was_published_under(Condition::Dropping);
         write.may_clear |= topic.starts_with(RULED) && was_published_under(Condition::Expiring);
-        write.is_certain &= !may_be_dropped && !ledger.rule_letters.contains(&write.message);
+        write.is_certain &= !may_be_dropped && !ledger.refusal_letters.contains(&write.message);
     }
     writes.into_values().collect()
 }

@@ -24,7 +24,6 @@ pub(super) fn retry(world: &mut World, share: &str, seed: &mut Seed, commands: &
     world.recorder.ledger.begin(Condition::Retried(share.to_owned()), now);
     if count > 1 {
         world.counts.add("retries at two nodes at once");
-        world.recorder.ledger.retried_at_once.push((share.to_owned(), now));
     }
     for _ in 0..count {
         let host = hosts.swap_remove(seed.below(hosts.len() as u64) as usize);

@@ -6,7 +6,6 @@ use super::{books_balance, heals, planned_move, retained_state, unwanted};
 use crate::sim::consumer::INTEGRATION;
 use crate::sim::features::{BRIDGE, CAMERA, ERASER, PRIVATE_TOPIC, SENSOR, SMALL};
 use crate::sim::features::{DELAYER, OLD_DEVICE, PROBE_TOPICS, REFUSED_TOPIC};
-use crate::sim::known_findings::{Finding, KnownFinding};
 use crate::sim::ledger::{Condition, Ledger, Retry};
 use holdfast_chaos_checkers::history::{Event, EventKind, History, Message, PublisherFacts, SubscriberFacts};
 
@@ -57,15 +56,6 @@ fn slipped() -> Condition {
     Condition::Slipped("consumer".to_owned())
 }
 
-/// The kind of each finding of the books.
-fn kinds(history: &History, ledger: &Ledger) -> Vec<Option<KnownFinding>> {
-    kinds_of(books_balance::check(history, ledger))
-}
-
-fn kinds_of(findings: Vec<Finding>) -> Vec<Option<KnownFinding>> {
-    findings.into_iter().map(|finding| finding.kind).collect()
-}
-
 /// Makes the first two publishers retain their messages, and the third one a retained will.
 fn retaining(mut history: History) -> History {
     history.publishers.iter_mut().for_each(|publisher| publisher.retain = true);
@@ -73,15 +63,11 @@ fn retaining(mut history: History) -> History {
     history
 }
 
-/// The kinds of the findings if a new subscriber reads this value.
-fn kinds_after_reading(
-    history: &History,
-    ledger: &Ledger,
-    value: Option<Message>,
-) -> Vec<Option<KnownFinding>> {
+/// Whether a new subscriber may read this value.
+fn may_read(history: &History, ledger: &Ledger, value: Option<Message>) -> bool {
     let mut history = history.clone();
     value.into_iter().for_each(|message| add(&mut history, EventKind::RetainedRead(message)));
-    kinds_of(retained_state::check(&history, ledger))
+    retained_state::check(&history, ledger).is_empty()
 }
 
 fn balances(history: &History, ledger: &Ledger) -> bool {
@@ -120,7 +106,7 @@ fn a_message_that_was_given_up_or_refused_by_a_rule_must_not_arrive() {
     let mut forgotten = Ledger::default();
     forgotten.begin(Condition::GivenUp("consumer".to_owned()), Duration::from_millis(11_500));
     let mut refused = Ledger::default();
-    refused.rule_letters.insert(RULED);
+    refused.refusal_letters.insert(RULED);
     assert!(balances(&history, &forgotten) && balances(&history, &refused));
     deliver(&mut history, RULED);
     assert!(!balances(&history, &forgotten) && !balances(&history, &refused));
@@ -142,7 +128,7 @@ fn a_slip_is_no_end_for_a_durable_session() {
     let history = history(None, &[MESSAGE]);
     let mut ledger = Ledger::default();
     ledger.begin(slipped(), second(1));
-    assert_eq!(kinds(&history, &ledger), [None]);
+    assert!(!balances(&history, &ledger));
     let ended = Condition::SessionEnded("consumer".to_owned());
     ledger.begin(ended.clone(), second(2));
     ledger.end(&ended, second(3));
@@ -166,7 +152,7 @@ fn a_delayed_message_ends_with_the_permission_of_its_publisher_only_after_a_yes(
     let history = history(None, &[DELAYED]);
     let mut ledger = Ledger::default();
     ledger.begin(Condition::Slipped(DELAYER.to_owned()), second(20));
-    assert_eq!(kinds(&history, &ledger), [Some(KnownFinding::SlipLosesDelayed)]);
+    assert!(!balances(&history, &ledger));
     ledger.begin(Condition::Withdrawn(DELAYER.to_owned()), second(20));
     assert!(balances(&history, &ledger));
 }
@@ -179,7 +165,7 @@ fn a_delayed_message_that_has_reached_one_subscriber_is_owed_to_all() {
     ledger.begin(Condition::Withdrawn(DELAYER.to_owned()), second(20));
     assert!(balances(&history, &ledger));
     deliver(&mut history, DELAYED);
-    assert_eq!(kinds(&history, &ledger), [None]);
+    assert!(!balances(&history, &ledger));
 }
 
 #[test]
@@ -189,19 +175,20 @@ fn under_a_policy_neither_a_refusal_nor_a_lost_permission_replaces_the_dead_lett
     ledger.begin(withdrawn(), second(20));
     ledger.begin(slipped(), second(20));
     ledger.job_mut(SHARE, MESSAGE).is_refused = true;
-    assert_eq!(kinds(&history, &ledger), [None]);
+    assert!(!balances(&history, &ledger));
     ledger.job_mut(SHARE, MESSAGE).dead_letters = 1;
     assert!(balances(&history, &ledger));
 }
 
 #[test]
-fn without_a_policy_a_refusal_is_a_delivery_and_a_drop_for_a_slip_is_a_known_finding() {
+fn without_a_policy_a_refusal_is_a_delivery_and_a_slip_is_no_end() {
     let history = history(Some(SHARE), &[MESSAGE]);
     let mut ledger = Ledger::default();
     ledger.begin(Condition::NoPolicy(SHARE.to_owned()), second(0));
-    assert_eq!(kinds(&history, &ledger), [None]);
+    assert!(!balances(&history, &ledger));
     ledger.begin(slipped(), second(20));
-    assert_eq!(kinds(&history, &ledger), [Some(KnownFinding::ShareDropsDenied)]);
+    ledger.begin(withdrawn(), second(20));
+    assert!(!balances(&history, &ledger));
     ledger.job_mut(SHARE, MESSAGE).is_refused = true;
     assert!(balances(&history, &ledger));
 }
@@ -236,9 +223,9 @@ fn a_cluster_has_healed_if_all_probes_are_accepted_and_arrive() {
     ledger.probes.push(0);
     let mut refusing = history(Some(SHARE), &probes[..2]);
     probes[..2].iter().for_each(|probe| deliver(&mut refusing, *probe));
-    assert!(heals::check(&refusing, &ledger)[0].witness.contains("accepts no message"));
+    assert!(heals::check(&refusing, &ledger)[0].contains("accepts no message"));
     let mut history = history(Some(SHARE), &probes);
-    assert!(heals::check(&history, &ledger)[0].witness.contains("did not reach"));
+    assert!(heals::check(&history, &ledger)[0].contains("did not reach"));
     probes.iter().for_each(|probe| deliver(&mut history, *probe));
     assert!(heals::check(&history, &ledger).is_empty());
 }
@@ -264,16 +251,16 @@ fn a_message_that_is_too_large_is_delivered_to_a_subscriber_but_not_to_a_share()
         history
     });
     assert!(balances(&plain, &ledger));
-    assert_eq!(kinds(&shared, &ledger), [None], "under a policy it is a dead letter");
+    assert!(!balances(&shared, &ledger), "it is a dead letter");
     ledger.begin(Condition::NoPolicy(SHARE.to_owned()), second(0));
-    assert_eq!(kinds(&shared, &ledger), [Some(KnownFinding::ShareDropsTooLarge)]);
+    assert!(!balances(&shared, &ledger));
 }
 
 #[test]
 fn a_session_without_an_expiry_is_owed_its_backlog_until_its_connection_ends() {
     let history = history(None, &[MESSAGE]);
     let mut ledger = Ledger::default();
-    assert_eq!(kinds(&history, &ledger), [None]);
+    assert!(!balances(&history, &ledger));
     ledger.begin(Condition::SessionEnded("consumer".to_owned()), second(30));
     assert!(balances(&history, &ledger));
 }
@@ -282,25 +269,25 @@ fn a_session_without_an_expiry_is_owed_its_backlog_until_its_connection_ends() {
 fn a_topic_retains_its_last_acknowledged_write_or_one_that_overlaps_it() {
     let ledger = Ledger::default();
     let mut history = retaining(history(None, &[MESSAGE, NEXT]));
-    assert_eq!(kinds_after_reading(&history, &ledger, Some(NEXT)), []);
-    assert_eq!(kinds_after_reading(&history, &ledger, Some(MESSAGE)), [None]);
-    assert_eq!(kinds_after_reading(&history, &ledger, None), [None]);
+    assert!(may_read(&history, &ledger, Some(NEXT)));
+    assert!(!may_read(&history, &ledger, Some(MESSAGE)));
+    assert!(!may_read(&history, &ledger, None));
     let deletion = Message { publisher: 1, ..MESSAGE };
     history.publishers[1].name = ERASER.to_owned();
     add(&mut history, EventKind::Sent(deletion));
-    assert_eq!(kinds_after_reading(&history, &ledger, Some(NEXT)), []);
-    assert_eq!(kinds_after_reading(&history, &ledger, None), []);
+    assert!(may_read(&history, &ledger, Some(NEXT)));
+    assert!(may_read(&history, &ledger, None));
     add(&mut history, EventKind::Acked(deletion));
-    assert_eq!(kinds_after_reading(&history, &ledger, Some(NEXT)), [None]);
+    assert!(!may_read(&history, &ledger, Some(NEXT)));
 }
 
 #[test]
 fn a_message_is_no_write_while_it_is_a_dead_letter_of_a_rule() {
     let history = retaining(history(None, &[MESSAGE, NEXT]));
     let mut ledger = Ledger::default();
-    ledger.rule_letters.insert(NEXT);
-    assert_eq!(kinds_after_reading(&history, &ledger, Some(MESSAGE)), []);
-    assert_eq!(kinds_after_reading(&history, &ledger, Some(NEXT)), [None]);
+    ledger.refusal_letters.insert(NEXT);
+    assert!(may_read(&history, &ledger, Some(MESSAGE)));
+    assert!(!may_read(&history, &ledger, Some(NEXT)));
 }
 
 #[test]
@@ -311,13 +298,13 @@ fn a_timely_will_replaces_what_another_client_has_published_during_its_connectio
     add(&mut history, EventKind::Sent(NEXT));
     add(&mut history, EventKind::Acked(NEXT));
     let mut ledger = Ledger::default();
-    assert_eq!(kinds_after_reading(&history, &ledger, Some(WILL)), [None], "it is not due");
+    assert!(!may_read(&history, &ledger, Some(WILL)), "it is not due");
     add(&mut history, EventKind::WillDue(WILL));
-    assert_eq!(kinds_after_reading(&history, &ledger, Some(NEXT)), [], "a fault may have made it late");
+    assert!(may_read(&history, &ledger, Some(NEXT)), "a fault may have made it late");
     ledger.timely_wills.insert(WILL);
-    assert_eq!(kinds_after_reading(&history, &ledger, Some(WILL)), []);
-    assert_eq!(kinds_after_reading(&history, &ledger, Some(NEXT)), [None]);
-    assert_eq!(kinds_after_reading(&history, &ledger, Some(MESSAGE)), [None]);
+    assert!(may_read(&history, &ledger, Some(WILL)));
+    assert!(!may_read(&history, &ledger, Some(NEXT)));
+    assert!(!may_read(&history, &ledger, Some(MESSAGE)));
 }
 
 #[test]
@@ -329,22 +316,22 @@ fn an_own_message_is_unwanted_also_behind_a_will_and_so_is_a_forbidden_one() {
     for message in [MESSAGE, WILL, MESSAGE] {
         deliver(&mut history, message);
     }
-    assert_eq!(kinds_of(unwanted::check(&history)), [None, None]);
+    assert_eq!(unwanted::check(&history).len(), 2);
     history.publishers[0].name = BRIDGE.to_owned();
-    assert_eq!(kinds_of(unwanted::check(&history)), []);
+    assert_eq!(unwanted::check(&history).len(), 0);
     history.topics[0] = PRIVATE_TOPIC.to_owned();
-    assert_eq!(kinds_of(unwanted::check(&history)), [None, None]);
+    assert_eq!(unwanted::check(&history).len(), 2);
 }
 
 #[test]
-fn a_duplicate_in_a_planned_move_is_known_only_in_a_share() {
-    for (share, kind) in [(None, None), (Some(SHARE), Some(KnownFinding::MoveRepeatsInShare))] {
+fn a_duplicate_in_a_planned_move_is_a_violation() {
+    for share in [None, Some(SHARE)] {
         let mut history = history(share, &[MESSAGE]);
         deliver(&mut history, MESSAGE);
         deliver(&mut history, MESSAGE);
         let mut ledger = Ledger::default();
-        assert_eq!(kinds_of(planned_move::check(&history, &ledger)), []);
+        assert!(planned_move::check(&history, &ledger).is_empty());
         ledger.planned_move = second(0)..second(20);
-        assert_eq!(kinds_of(planned_move::check(&history, &ledger)), [kind]);
+        assert_eq!(planned_move::check(&history, &ledger).len(), 1);
     }
 }

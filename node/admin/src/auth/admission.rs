@@ -25,8 +25,9 @@ use crate::http::problem::Problem;
 const OVERVIEW: [&str; 2] = ["/api/v1/cluster", "/api/v1/health"];
 
 /// Routes whose handlers apply topic roles. A token with topic roles may use no others.
-const WITH_TOPIC_ACCESS: [&str; 9] = [
+const WITH_TOPIC_ACCESS: [&str; 10] = [
     "/api/v1/access/topic_rules/{name}/dead_letters",
+    "/api/v1/dead_letters/{name}",
     "/api/v1/integrations/{name}/dead_letters",
     "/api/v1/messages",
     "/api/v1/messages/live",

@@ -6,7 +6,7 @@ use holdfast_node_api::answer::{Cluster, Node};
 use holdfast_node_api::findings::Finding;
 use holdfast_node_api::format::{duration, size};
 use holdfast_node_base::topic::dead_letter_source;
-use holdfast_node_channel::cleaning::{HOLDERS_MAX, NEARLY_FULL_PERCENT, RetentionReport};
+use holdfast_node_channel::cleaning::{HOLDERS_MAX, Holder, NEARLY_FULL_PERCENT, RetentionReport};
 
 use super::removals::Holding;
 use crate::findings::FindingCode;
@@ -99,6 +99,23 @@ pub(super) fn backlogs_fill_disk(cluster: &Cluster, state: &MonitorState) -> Vec
         holding.add_removal(finding, &state.shares)
     };
     named.take(HOLDERS_MAX).map(finding).collect()
+}
+
+/// One finding for each backlog whose messages are refused.
+pub(super) fn refused_backlogs(holders: &[Holder], state: &MonitorState) -> Vec<Finding> {
+    let finding = |Holder { name, is_shared, bytes }: &Holder| {
+        let holding = Holding::of_holder(name, *is_shared)?;
+        let detail = format!(
+            "{} holds {} of messages, and the disks are nearly full: new messages for it are refused.",
+            holding.title(),
+            size(*bytes)
+        );
+        Some(
+            holding
+                .add_removal(FindingCode::BacklogRefused.finding(holding.subject(), detail), &state.shares),
+        )
+    };
+    holders.iter().filter_map(finding).collect()
 }
 
 /// The bytes of the dead letters that are among the largest holders.

@@ -12,6 +12,7 @@ use holdfast_node_api::answer::{
 use holdfast_node_api::findings::{Finding, Health, Level};
 use holdfast_node_api::format::{counted, listed, size};
 use holdfast_node_api::rights::VIEWER;
+use holdfast_node_base::fault::Fault;
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::thread_progress::{STUCK_AFTER, ThreadKind};
 
@@ -63,7 +64,11 @@ impl ApiState {
     /// # Errors
     /// [`Problem`] with status 503 if the broker does not answer.
     pub(crate) async fn health(&self) -> Result<Health, Problem> {
-        let cluster = self.ask(|reply| Query::Cluster { reply }).await?;
+        let mut cluster = self.ask(|reply| Query::Cluster { reply }).await?;
+        if self.has_fault(Fault::DrainedAsReserve).await {
+            let drained = cluster.nodes.iter_mut().filter(|node| node.state == NodeState::Draining);
+            drained.for_each(|node| node.state = NodeState::Alive);
+        }
         let reasons = self.ask(|reply| Query::Ready { reply }).await?;
         let policy = self.ask(|reply| Query::Policy { reply }).await?;
         let is_any_full = cluster.nodes.iter().any(|node| node.disk_full);
@@ -72,11 +77,14 @@ impl ApiState {
         let mut muted = super::mutes::in_force(self).await.unwrap_or_default();
         let backups = BackupStatus::read(self, &cluster.cluster_id).await;
         let pauses = crate::integrations::pause_findings(self).await;
-        let letters = self.shared().await?.dead_letters.get();
+        let shared = self.shared().await?;
+        let letters = shared.dead_letters.get();
         let state = self.monitor.state();
         let mut attention = needs_attention(&cluster, &state);
         attention.extend(crate::monitor::seeds::separate_clusters(&self.monitor.other_clusters.borrow()));
         attention.extend(pauses);
+        attention
+            .extend(super::forgotten_consumers::refused_backlogs(&shared.refused_backlogs.holders(), &state));
         attention.extend(letter_findings(&letters));
         attention.extend(backups.iter().flat_map(BackupStatus::findings));
         attention.extend_from_slice(&self.monitor.consumer_groups.borrow());

@@ -98,14 +98,21 @@ fn command(Consumer { kind, name }: &Consumer) -> Option<String> {
         ConsumerKind::Integration => ("integration remove", ""),
         ConsumerKind::ConsumerGroup => ("group remove", ""),
     };
-    let is_plain = name.starts_with(|first: char| first.is_ascii_alphanumeric())
-        && name.chars().all(|one| one.is_ascii_alphanumeric() || "-_.:/".contains(one));
-    // A client chooses its name, and an operator pastes the command into a shell.
-    Some(if is_plain {
+    Some(if is_plain(name) {
         format!("holdfast {command} {name}{flag}")
     } else {
-        format!("holdfast {command}{flag} -- '{}'", name.replace('\'', r"'\''"))
+        format!("holdfast {command}{flag} {}", shell_word(name))
     })
+}
+
+fn is_plain(name: &str) -> bool {
+    name.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && name.chars().all(|one| one.is_ascii_alphanumeric() || "-_.:/".contains(one))
+}
+
+/// A name as the last argument of a command. A client chooses its name, and an operator pastes the command into a shell.
+pub(super) fn shell_word(name: &str) -> String {
+    if is_plain(name) { name.to_owned() } else { format!("-- '{}'", name.replace('\'', r"'\''")) }
 }
 
 #[cfg(test)]

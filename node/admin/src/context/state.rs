@@ -6,6 +6,7 @@ use std::time::Duration;
 use holdfast_node_access::hosts::Hosts;
 use holdfast_node_access::{Provider, ProviderAnswer, Shown};
 use holdfast_node_api::secret::SecretDigest;
+use holdfast_node_base::fault::Fault;
 use holdfast_node_base::metrics::Metrics;
 use holdfast_node_channel::history::{HistoryReply, HistoryRequest};
 use holdfast_node_channel::query::Query;
@@ -108,6 +109,11 @@ impl ApiState {
     /// The values that the threads of this node share.
     pub(crate) async fn shared(&self) -> Result<Arc<SharedState>, Problem> {
         self.ask(|reply| Query::Status(StatusQuery::Shared { reply })).await
+    }
+
+    /// Whether this fault is planted in the node. Never in a release build.
+    pub(crate) async fn has_fault(&self, fault: Fault) -> bool {
+        cfg!(debug_assertions) && self.shared().await.is_ok_and(|shared| shared.fault == Some(fault))
     }
 
     /// The name of a node at the last sample, for a sentence. The caller must not hold the state of the monitor.

@@ -15,6 +15,7 @@ use super::{consumers, rows};
 use crate::backlog::{Backlog, MessageCount};
 use crate::clients::actions::CLIENTS_MAX;
 use crate::context::state::ApiState;
+use crate::dead_letters::Source;
 use crate::http::problem::Problem;
 use crate::http::typed::parse_json;
 use crate::integrations::seek_offsets;
@@ -63,9 +64,9 @@ pub(super) async fn find(api: &ApiState, planned: &Planned, report: &mut Report)
             let count = count_group(api, &name, view, reset_to(&target), report.count_deadline()).await?;
             report.gives_up_messages(count, &format!("the Kafka group {name}"));
         }
-        RouteHarm::Discard(before, after) => {
+        RouteHarm::Discard(prefix) => {
             let range = parse_json::<Discard>(&body.to_string())?.range()?;
-            let topics = format!("{before}{name}{after}");
+            let topics = Source::parse(prefix, &name)?.topics();
             let count = api.count_owed_letters(&topics, range, report.count_deadline()).await?;
             report.gives_up_letters(count, &name);
         }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use holdfast_node_access::Policy;
 use holdfast_node_api::format::listed;
 use holdfast_node_base::events::{EVENTS_FILTER, EventKind};
+use holdfast_node_base::fault::Fault;
 use holdfast_node_base::topic::covers;
 use holdfast_node_integration::assignment::IntegrationRole;
 use holdfast_node_integration::dead_letter::TOPIC_PREFIX;
@@ -63,7 +64,10 @@ pub(super) async fn of_row(
     };
     let changes_requests = changes_requests(&old, &new);
     let new = IntegrationSettings::parse(&new.settings)?;
-    if changes_requests && new.schedule.dead_letter == DeadLetterAction::Drop {
+    if changes_requests
+        && new.schedule.dead_letter == DeadLetterAction::Drop
+        && !api.has_fault(Fault::DropIsHarmless).await
+    {
         let count =
             Backlog::of_integration(api, row.name(), &old).await?.count(api, report.count_deadline()).await?;
         if !count.is_none() {

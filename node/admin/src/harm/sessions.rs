@@ -12,6 +12,7 @@ use holdfast_node_access::{
 use holdfast_node_api::answer::{Client, SharedSubscription};
 use holdfast_node_api::format::counted;
 use holdfast_node_api::resources::ResourceKind;
+use holdfast_node_base::fault::Fault;
 use holdfast_node_channel::planned_access::loses_messages;
 use holdfast_node_channel::query::harm::DurableSession;
 use holdfast_node_state::access::AccessKind;
@@ -93,7 +94,7 @@ impl Search<'_> {
         give_up(api, ended.len() as u64, ended_backlogs, report).await?;
         ended.extend(self.removed_clean_members(api).await?);
         consumers::of_departures(api, &ended.iter().map(String::as_str).collect(), None, report).await?;
-        if restricted > 0 {
+        if restricted > 0 && !api.has_fault(Fault::RestrictionIsHarmless).await {
             // They pass over each message that arrives from now on, however soon the change is undone.
             report.side_effect(format!(
                 "restricts the subscriptions of {}",

@@ -1,15 +1,13 @@
-//! Commands for an integration: pause, resume, seek, skip, and the list, retry and discard of dead letters.
+//! Commands for an integration: pause, resume, seek and skip.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use axum::Extension;
 use axum::extract::State;
 use axum::http::{Method, StatusCode};
-use axum::{Extension, Json};
-use holdfast_node_api::page::PageAnswer;
-use holdfast_node_api::rights::{ADMIN, Least, OPERATOR};
+use holdfast_node_api::rights::{ADMIN, OPERATOR};
 use holdfast_node_channel::query::access_answer::AccessAnswer;
-use holdfast_node_integration::dead_letter::{TOPIC_PREFIX, encode_retry, is_own};
 use holdfast_node_integration::row::{CursorCommand, MessagePosition};
 use holdfast_node_state::access::Author;
 use serde::Deserialize;
@@ -17,17 +15,13 @@ use serde_json::Value;
 use utoipa::ToSchema;
 
 use super::restored::wait_until_paused;
-use super::rows::{
-    StoredIntegration, audited, check_name, existing, hold_logs, log_bounds, offsets_at, session, update,
-};
+use super::rows::{StoredIntegration, existing, hold_logs, log_bounds, offsets_at, session, update};
 use super::schemas::SeekTarget;
-use crate::auth::requester::Requester;
 use crate::auth::routes::Routes;
-use crate::context::input::{Body, Id, Shared, Url, checked, checked_body, checked_id};
+use crate::context::input::{Body, Id, Shared, checked_body, checked_id};
 use crate::context::state::ApiState;
 use crate::given_up_backlogs::seek_argument;
 use crate::http::problem::Problem;
-use crate::messages::dead_letters::{DeadLetterQuery, Discard, Discarded, ListedLetter, Retried, Retry};
 use crate::openapi::{Operation, RouteHarm};
 
 /// Commands that may wait for the leader of the session group.
@@ -68,27 +62,6 @@ pub(super) fn add(routes: &mut Routes) {
             .named("skipIntegrationMessage", "Finishes one message without sending it.")
             .fails(404, "No such integration.")
             .fails(409, "The message is not unfinished."),
-    );
-    routes.add(
-        dead_letters,
-        Operation::new(Method::GET, "/api/v1/integrations/{name}/dead_letters", Least::Payloads)
-            .named("deadLetters", "The dead letters of an integration, the oldest first.")
-            .fails(404, "No such integration, and no dead letter of a former one."),
-    );
-    routes.add(
-        retry,
-        Operation::new(Method::POST, "/api/v1/integrations/{name}/dead_letters/retry", ADMIN)
-            .harm(RouteHarm::None)
-            .named("retryDeadLetters", "Sends dead letters again with their first topic and id.")
-            .fails(409, "All dead letters are of a former integration with this name.")
-            .fails(404, "No such integration."),
-    );
-    routes.add(
-        discard,
-        Operation::new(Method::POST, "/api/v1/integrations/{name}/dead_letters/discard", ADMIN)
-            .harm(RouteHarm::Discard(TOPIC_PREFIX, ""))
-            .named("discardDeadLetters", "Gives up dead letters, so that retention deletes them.")
-            .fails(404, "No such integration, and no dead letter of a former one."),
     );
 }
 
@@ -197,53 +170,4 @@ async fn is_unfinished(api: &ApiState, name: &str, position: MessagePosition) ->
         tokio::time::sleep(std::time::Duration::from_millis(100)).await;
     }
     Ok(false)
-}
-
-async fn dead_letters(
-    State(api): Shared,
-    Extension(requester): Extension<Requester>,
-    id: Id,
-    url: Url<DeadLetterQuery>,
-) -> Result<Json<PageAnswer<ListedLetter>>, Problem> {
-    let name = checked_id(id)?;
-    check_name(&name)?;
-    let topic = format!("{TOPIC_PREFIX}{name}");
-    let page = api.list_dead_letters(&requester, topic.clone(), checked(url)?).await?;
-    if page.items.is_empty() && !api.has_dead_letters(&topic).await? {
-        existing(&api, &name).await?;
-    }
-    Ok(Json(page.into()))
-}
-
-/// Copies dead letters to the topic that only their integration reads.
-async fn retry(
-    State(api): Shared,
-    Extension(author): Extension<Author>,
-    id: Id,
-    body: Body<Retry>,
-) -> Result<Json<Retried>, Problem> {
-    let StoredIntegration { name, row, .. } = existing(&api, &checked_id(id)?).await?;
-    let range = checked_body(body)?.range()?;
-    api.audit(&author, vec![audited(&name, "dead_letters/retry")]).await?;
-    let retried = api.retry_dead_letters(format!("{TOPIC_PREFIX}{name}"), range, |letter| {
-        is_own(letter, &row.created_at).then(|| encode_retry(&name, letter.record()))
-    });
-    retried.await?.unless_in_vain().map(Json)
-}
-
-async fn discard(
-    State(api): Shared,
-    Extension(author): Extension<Author>,
-    id: Id,
-    body: Body<Discard>,
-) -> Result<Json<Discarded>, Problem> {
-    let name = checked_id(id)?;
-    check_name(&name)?;
-    let range = checked_body(body)?.range()?;
-    let topic = format!("{TOPIC_PREFIX}{name}");
-    if !api.has_dead_letters(&topic).await? {
-        existing(&api, &name).await?;
-    }
-    api.audit(&author, vec![audited(&name, "discard_dead_letters")]).await?;
-    api.discard_dead_letters(topic, range).await.map(Json)
 }

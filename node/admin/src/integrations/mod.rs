@@ -20,6 +20,7 @@ pub(crate) use documents::stored_form;
 pub(crate) use files::{differing_files, local_files, watch};
 pub(crate) use pauses::pause_findings;
 pub(crate) use remote_tests::RemoteTests;
+pub(crate) use rows::{audited, check_name, created_at};
 pub(crate) use status::count_waiting;
 pub(crate) use trials::test_here;
 

@@ -146,8 +146,13 @@ pub(super) async fn offsets_at(api: &ApiState, position: &str) -> Result<Vec<u64
     }
 }
 
+/// The offsets at which an integration was created.
+pub(crate) async fn created_at(api: &ApiState, name: &str) -> Result<Vec<u64>, Problem> {
+    Ok(existing(api, name).await?.row.created_at)
+}
+
 /// Checks the name of an integration. It is a topic level, a file name and the value of a label.
-pub(super) fn check_name(name: &str) -> Result<(), Problem> {
+pub(crate) fn check_name(name: &str) -> Result<(), Problem> {
     let is_good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
     if (1..=64).contains(&name.len()) && name.chars().all(is_good) && !name.starts_with('.') {
         return Ok(());
@@ -222,7 +227,7 @@ impl NewSettings {
 }
 
 /// A command as the audit records show it.
-pub(super) fn audited(name: &str, action: &str) -> AuditedAction {
+pub(crate) fn audited(name: &str, action: &str) -> AuditedAction {
     AuditedAction::new("integration", &format!("{name}/{action}"), None)
 }
 

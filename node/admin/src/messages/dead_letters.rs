@@ -1,5 +1,6 @@
-//! Lists, retries and discards of dead letters, for integrations and shared subscriptions. A retry and its mark are records of the
-//! log, so they are as durable as any message.
+//! Lists, retries and discards of dead letters. A retry and its mark are records of the log, so they are as durable as any message.
+//!
+//! Invariant: the first retry of a letter has a token that follows from its place, so the log stores it once, whoever sends it.
 
 use std::ops::RangeInclusive;
 
@@ -7,16 +8,17 @@ use axum::http::StatusCode;
 use holdfast_node_api::answer::Time;
 use holdfast_node_api::page::Page;
 use holdfast_node_base::cluster_time;
+use holdfast_node_base::fault::Fault;
 use holdfast_node_base::logged_message::{HistoryPosition, LoggedMessage, parse_time};
-use holdfast_node_base::routing::Routing;
+use holdfast_node_base::message::{Record, Token};
 use holdfast_node_channel::history::{HistoryCursor, HistoryFilter, HistoryQuery};
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::append::{Append, Writer};
 use holdfast_node_channel::query::publish_outcome::PublishOutcome;
 use holdfast_node_channel::query::status::StatusQuery;
-use holdfast_node_ingress::AdmittedEntry;
+use holdfast_node_ingress::{Admitted, AdmittedEntry};
 use holdfast_node_integration::dead_letter::{
-    Description, description, encode_discard_mark, encode_retry_mark, encode_sealed_retry_mark,
+    Description, description, encode_discard_mark, encode_retry_mark,
 };
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
@@ -72,6 +74,9 @@ pub(crate) struct Retried {
     /// Those that were left out, because they were retried before. It is omitted if there are none.
     #[serde(skip_serializing_if = "Option::is_none")]
     skipped: Option<usize>,
+    /// Only for refused messages: those that are still refused. They stay dead letters.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    refused: Option<u64>,
     /// Those that were never retried, and that the caller has left out.
     #[serde(skip)]
     left_out: u64,
@@ -146,7 +151,22 @@ impl ListedLetter {
     }
 }
 
+/// Makes the retries of the letters of one source.
+pub(crate) trait RetryEncoder {
+    /// The encoded record that sends a letter again. `None`: it is left out.
+    fn encode(
+        &mut self,
+        api: &ApiState,
+        letter: &LoggedMessage,
+    ) -> impl Future<Output = Result<Option<Vec<u8>>, Problem>> + Send;
+}
+
 impl Retried {
+    /// Counts those that were left out as refused.
+    pub(crate) fn with_refused(self) -> Self {
+        Self { refused: Some(self.left_out), ..self }
+    }
+
     /// A retry is no success if all that it found are dead letters of a receiver that was removed.
     pub(crate) fn unless_in_vain(self) -> Result<Self, Problem> {
         if self.left_out == 0 || self.retried > 0 || self.skipped.is_some() {
@@ -237,7 +257,7 @@ impl ApiState {
             from,
             page.limit,
         );
-        let LetterPage { page: found, owed } = self.first_dead_letters(query).await?;
+        let LetterPage { page: found, owed, .. } = self.first_dead_letters(query).await?;
         let item = |letter: &LoggedMessage| {
             let place = (letter.partition, letter.offset);
             ListedLetter::new(letter, found.retried.get(&place).copied(), owed.contains(&place))
@@ -297,7 +317,7 @@ impl ApiState {
         let mut query = self.range_query(filter, &positions).await?;
         let mut messages = 0;
         loop {
-            let LetterPage { page, owed } = self.read_dead_letters(query.clone()).await?;
+            let LetterPage { page, owed, .. } = self.read_dead_letters(query.clone()).await?;
             for letter in page.messages.iter().filter(|letter| positions.contains(&letter.position())) {
                 let place = (letter.partition, letter.offset);
                 messages += u64::from(owed.contains(&place) && !page.retried.contains_key(&place));
@@ -315,7 +335,6 @@ impl ApiState {
         filter: String,
         RetryRange { positions, .. }: RetryRange,
     ) -> Result<Discarded, Problem> {
-        let _turn = self.integrations.retry_turn.lock().await;
         let route = self.shared().await?.route;
         let mut query = self.range_query(&filter, &positions).await?;
         let mut discarded = 0;
@@ -324,53 +343,56 @@ impl ApiState {
             page.messages.retain(|letter| positions.contains(&letter.position()));
             self.release_dead_letters(&page.messages).await?;
             page.messages.retain(|letter| !page.retried.contains_key(&(letter.partition, letter.offset)));
-            let marks: Vec<_> =
-                page.messages.iter().map(|letter| encode_discard_mark(letter, route)).collect();
-            // A full disk may refuse the marks, and must not prevent its cure. Those letters stay listed until retention deletes them.
-            let _ = tokio::time::timeout(self.answer_max, append(self, route, &marks)).await;
+            let marks: Vec<_> = page
+                .messages
+                .iter()
+                .map(|letter| AdmittedEntry::of_broker(route, &encode_discard_mark(letter, route)))
+                .collect();
             discarded += marks.len();
+            // A full disk may refuse the marks, and must not prevent its cure. Those letters stay listed until retention deletes them.
+            let _ = tokio::time::timeout(self.answer_max, append(self, marks)).await;
             let Some(next) = page.next else { return Ok(Discarded { discarded }) };
             query.from = next;
         }
     }
 
-    /// Stores the record that `encode` makes of each dead letter with a Topic Filter, and then marks and releases the letter.
+    /// Stores the record that `encoder` makes of each dead letter with a Topic Filter, and then marks and releases the letter.
     pub(crate) async fn retry_dead_letters(
         &self,
         filter: String,
         RetryRange { positions, again }: RetryRange,
-        encode: impl Fn(&LoggedMessage) -> Option<Vec<u8>>,
+        mut encoder: impl RetryEncoder,
     ) -> Result<Retried, Problem> {
-        let _turn = self.integrations.retry_turn.lock().await;
         let shared = self.shared().await?;
+        let route = shared.route;
         let mut query = self.range_query(&filter, &positions).await?;
-        let mut result = Retried { retried: 0, skipped: None, left_out: 0 };
+        let mut result = Retried { retried: 0, skipped: None, refused: None, left_out: 0 };
         loop {
-            let LetterPage { page, owed } = self.read_dead_letters(query.clone()).await?;
+            let LetterPage { page, owed, lowest_open } = self.read_dead_letters(query.clone()).await?;
             let (mut retries, mut marks, mut released) = (Vec::new(), Vec::new(), Vec::new());
             for letter in page.messages.iter().filter(|letter| positions.contains(&letter.position())) {
-                let Some(retry) = encode(letter) else {
-                    result.left_out +=
-                        u64::from(!page.retried.contains_key(&(letter.partition, letter.offset)));
+                let place = (letter.partition, letter.offset);
+                let was_retried = page.retried.contains_key(&place);
+                let Some(retry) = encoder.encode(self, letter).await? else {
+                    result.left_out += u64::from(!was_retried);
                     continue;
                 };
                 // An earlier retry may have failed between its mark and its release.
-                released.extend(owed.contains(&(letter.partition, letter.offset)).then(|| letter.clone()));
-                if !again && page.retried.contains_key(&(letter.partition, letter.offset)) {
+                released.extend(owed.contains(&place).then(|| letter.clone()));
+                if was_retried && !again {
                     *result.skipped.get_or_insert(0) += 1;
-                } else {
-                    retries.push(retry);
-                    if shared.route.is_sealed(letter.partition.get()) {
-                        marks.push(encode_sealed_retry_mark(letter));
-                    } else {
-                        marks.push(encode_retry_mark(letter));
-                    }
+                    continue;
                 }
+                let token =
+                    Token::of_retry(letter.partition.get(), letter.offset, lowest_open[&letter.partition]);
+                let token = (!was_retried && !Fault::RetryWithoutToken.is_in(shared.fault)).then_some(token);
+                let (record, _) = Record::decode(&retry).expect("it was just encoded");
+                retries.push(AdmittedEntry::new(route, Admitted::of_broker(Record { token, ..record })));
+                marks.push(AdmittedEntry::of_broker(route, &encode_retry_mark(letter, route)));
             }
+            let count = retries.len();
             // A mark follows its retry, so that a failure in between hides no letter.
-            let stored = async {
-                append(self, shared.route, &retries).await && append(self, shared.route, &marks).await
-            };
+            let stored = async { append(self, retries).await && append(self, marks).await };
             if tokio::time::timeout(self.answer_max, stored).await != Ok(true) {
                 let detail = format!(
                     "the log takes no messages now; at least {} dead letters are sent again",
@@ -379,19 +401,18 @@ impl ApiState {
                 return Err(Problem::unavailable(&detail));
             }
             self.release_dead_letters(&released).await?;
-            result.retried += retries.len();
+            result.retried += count;
             let Some(next) = page.next else { return Ok(result) };
             query.from = next;
         }
     }
 }
 
-/// Stores encoded records. Returns whether the log has all.
-async fn append(api: &ApiState, route: Routing, records: &[Vec<u8>]) -> bool {
+/// Stores records. Returns whether the log has all.
+async fn append(api: &ApiState, entries: Vec<AdmittedEntry>) -> bool {
     let mut outcomes = Vec::new();
-    for record in records {
+    for entry in entries {
         let (reply, outcome) = oneshot::channel();
-        let entry = AdmittedEntry::of_broker(route, record);
         (api.broker.send)(Query::Append(Append { entry, writer: Writer::Operator, reply }));
         outcomes.push(outcome);
     }

@@ -15,7 +15,6 @@ mod delivery_end;
 mod delayed;
 mod delayed_publish;
 mod republish_trace;
-mod rule_dead_letters;
 mod topic_rules;
 pub(crate) mod dead_letters;
 mod owed_letters;
@@ -31,5 +30,4 @@ pub(crate) fn add(routes: &mut Routes) {
     trace::add(routes);
     delayed::add(routes);
     topic_rule_test::add(routes);
-    rule_dead_letters::add(routes);
 }

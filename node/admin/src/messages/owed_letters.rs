@@ -21,6 +21,8 @@ pub(super) struct LetterPage {
     pub(super) page: HistoryPage,
     /// Partition and offset of those that are owed.
     pub(super) owed: BTreeSet<(Partition, u64)>,
+    /// [`OwedOffsets::lowest_open`] of each partition that has one of them.
+    pub(super) lowest_open: BTreeMap<Partition, u64>,
 }
 
 impl ApiState {
@@ -38,7 +40,8 @@ impl ApiState {
             let is_history = found.get(&letter.partition).is_none_or(|owed| letter.offset >= owed.log_start);
             owed.contains(&place) || is_history && page.retried.get(&place) != Some(&DISCARDED)
         });
-        Ok(LetterPage { page, owed })
+        let lowest_open = found.iter().map(|(partition, owed)| (*partition, owed.lowest_open)).collect();
+        Ok(LetterPage { page, owed, lowest_open })
     }
 
     /// Returns when none of these letters is owed any more.

@@ -103,7 +103,11 @@ impl ClusterEvents {
         }
         for period in sample.losses.iter().filter(|period| now < period.to + DAY_MS) {
             self.observe(
-                Subject::MessagesRemoved(RemovedMessages::new(cluster.node_id, period)),
+                Subject::MessagesRemoved(RemovedMessages::new(
+                    cluster.node_id,
+                    cluster.nodes.len() > 1,
+                    period,
+                )),
                 period.from,
                 period.to,
             );
@@ -296,7 +300,7 @@ mod tests {
             let total = Loss { cause: LossCause::DropOldest, messages, holders };
             let period = LossPeriod { from, to: from + 10, total };
             events.observe(
-                Subject::MessagesRemoved(RemovedMessages::new(node, &period)),
+                Subject::MessagesRemoved(RemovedMessages::new(node, false, &period)),
                 period.from,
                 period.to,
             );

@@ -16,13 +16,17 @@ pub(crate) struct RemovedMessages {
     pub(crate) sessions: Vec<String>,
     /// The first of them, if it is a session.
     pub(crate) client_id: Option<String>,
+    /// Whether `messages` may be wrong. Each leader counts what it drops, and may fail or report later than the others.
+    #[serde(default)]
+    is_estimate: bool,
 }
 
 impl RemovedMessages {
-    pub(super) fn new(node: u64, LossPeriod { from, total, .. }: &LossPeriod) -> Self {
+    pub(super) fn new(node: u64, has_peers: bool, LossPeriod { from, total, .. }: &LossPeriod) -> Self {
         Self {
             node,
             since: *from,
+            is_estimate: has_peers && total.cause == LossCause::DropOldest,
             cause: total.cause,
             messages: total.messages,
             sessions: total.holders.iter().map(|holder| holder.name.clone()).collect(),
@@ -51,12 +55,14 @@ impl RemovedMessages {
             std::mem::swap(self, &mut other);
         }
         self.messages += other.messages;
+        self.is_estimate |= other.is_estimate;
         other.sessions.retain(|name| !self.sessions.contains(name));
         self.sessions.extend(other.sessions);
     }
 
     pub(crate) fn sentence(&self) -> String {
-        let messages = counted(self.messages, "undelivered message");
+        let about = if self.is_estimate && !self.sessions.is_empty() { "About " } else { "" };
+        let messages = format!("{about}{}", counted(self.messages, "undelivered message"));
         let subject = match self.sessions.len() {
             0 => format!("Up to {messages}"),
             HOLDERS_MAX.. => format!("{messages} for {} and others", self.sessions[0]),

@@ -23,8 +23,8 @@ pub(crate) enum RouteHarm {
     IntegrationSeek,
     IntegrationSkip,
     ShareReset,
-    /// It discards dead letters. Their topic is the name in its path between these two strings.
-    Discard(&'static str, &'static str),
+    /// It discards dead letters. Their source is this prefix with the name in its path.
+    Discard(&'static str),
     /// It resets or removes the offsets of a Kafka group.
     GroupReset,
     Reshape,

@@ -135,7 +135,7 @@ pub(crate) async fn reset_offsets(api: &ApiState, to: &str) -> Result<Option<Vec
 }
 
 /// The shared subscriptions with a share name.
-pub(super) async fn subscriptions_of(api: &ApiState, name: &str) -> Result<Vec<SharedSubscription>, Problem> {
+pub(crate) async fn subscriptions_of(api: &ApiState, name: &str) -> Result<Vec<SharedSubscription>, Problem> {
     find_shares(api, &format!("$share/{name}/"), |share| share.share == name).await
 }
 

@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 use ureq::http::Method;
 
 use super::access::{encode, pending};
-use super::dead_letters;
+use super::dead_letters::{self, LetterRange, LetterStart, RetriedLetters};
 use super::files::read_settings;
 use super::status::columns;
 use crate::client::{ApiClient, CallError};
@@ -89,34 +89,25 @@ pub enum IntegrationCommand {
     DeadLetters {
         /// Name of the integration
         name: String,
-        /// Start time: 1h (ago), 08:00, 2026-12-31T12:00:00Z, `first`, or the position of the previous dead letter
-        #[arg(long, value_name = "TIME", default_value = "first", allow_hyphen_values = true, value_parser = crate::times::past)]
-        from: String,
+        /// The start.
+        #[command(flatten)]
+        start: LetterStart,
     },
     /// Sends dead letters again
     Retry {
         /// Name of the integration
         name: String,
-        /// Time or position of the first [default: the oldest]
-        #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = crate::times::past)]
-        from: Option<String>,
-        /// Time or position of the last [default: the newest]
-        #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = crate::times::past)]
-        to: Option<String>,
-        /// Also send those that were retried before
-        #[arg(long)]
-        again: bool,
+        /// The letters.
+        #[command(flatten)]
+        letters: RetriedLetters,
     },
     /// Gives up dead letters, so that retention deletes them
     Discard {
         /// Name of the integration
         name: String,
-        /// Time or position of the first [default: the oldest]
-        #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = crate::times::past)]
-        from: Option<String>,
-        /// Time or position of the last [default: the newest]
-        #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = crate::times::past)]
-        to: Option<String>,
+        /// The letters.
+        #[command(flatten)]
+        letters: LetterRange,
     },
     /// Removes an integration; its pending messages are never sent
     Remove {
@@ -180,22 +171,15 @@ impl IntegrationCommand {
                 let answer = post(name, "skip", json!({ "partition": partition, "offset": offset }))?;
                 done(name, answer, "has skipped the message")
             }
-            Self::DeadLetters { name, from } => {
-                dead_letters::list(api, &format!("{}/dead_letters", path(name)), from, &[])?
+            Self::DeadLetters { name, start } => {
+                dead_letters::list(api, &format!("{}/dead_letters", path(name)), start, &[])?
             }
-            Self::Retry { name, from, to, again } => dead_letters::retry(
-                api,
-                &format!("{}/dead_letters", path(name)),
-                from.as_deref(),
-                to.as_deref(),
-                *again,
-            )?,
-            Self::Discard { name, from, to } => dead_letters::discard(
-                api,
-                &format!("{}/dead_letters", path(name)),
-                from.as_deref(),
-                to.as_deref(),
-            )?,
+            Self::Retry { name, letters } => {
+                dead_letters::retry(api, &format!("{}/dead_letters", path(name)), letters)?
+            }
+            Self::Discard { name, letters } => {
+                dead_letters::discard(api, &format!("{}/dead_letters", path(name)), letters)?
+            }
             Self::Remove { name } => done(name, api.send(Method::DELETE, &path(name), None)?, "is removed"),
         })
     }

@@ -11,7 +11,7 @@ use ureq::http::Method;
 
 use super::access::{cell, encode, pending, table, with_column, with_query};
 use super::capture::CaptureArgs;
-use super::dead_letters;
+use super::dead_letters::{self, DeadLetterCommand, LetterRange, LetterStart, RetriedLetters};
 use super::delayed::DelayedCommand;
 use super::documents::DocumentCommand;
 use super::files::read_settings;
@@ -87,6 +87,15 @@ pub enum ResourceCommand {
         /// The command.
         #[command(subcommand)]
         command: TopicRuleCommand,
+        /// The node whose API is used
+        #[command(flatten)]
+        api: ApiArgs,
+    },
+    /// Lists, retries and discards dead letters, such as the refused messages of MQTT 3.x clients
+    DeadLetter {
+        /// The command.
+        #[command(subcommand)]
+        command: DeadLetterCommand,
         /// The node whose API is used
         #[command(flatten)]
         api: ApiArgs,
@@ -271,34 +280,25 @@ pub enum TopicRuleCommand {
     DeadLetters {
         /// Name of the rule
         name: String,
-        /// Start time: 1h (ago), 08:00, 2026-12-31T12:00:00Z, `first`, or the position of the previous dead letter
-        #[arg(long, value_name = "TIME", default_value = "first", allow_hyphen_values = true, value_parser = crate::times::past)]
-        from: String,
+        /// The start.
+        #[command(flatten)]
+        start: LetterStart,
     },
     /// Publishes the dead letters that the rules accept now
     Retry {
         /// Name of the rule, which may have been removed
         name: String,
-        /// Time or position of the first [default: the oldest]
-        #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = crate::times::past)]
-        from: Option<String>,
-        /// Time or position of the last [default: the newest]
-        #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = crate::times::past)]
-        to: Option<String>,
-        /// Also publish those that were retried before
-        #[arg(long)]
-        again: bool,
+        /// The letters.
+        #[command(flatten)]
+        letters: RetriedLetters,
     },
     /// Gives up dead letters, so that retention deletes them
     Discard {
         /// Name of the rule, which may have been removed
         name: String,
-        /// Time or position of the first [default: the oldest]
-        #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = crate::times::past)]
-        from: Option<String>,
-        /// Time or position of the last [default: the newest]
-        #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = crate::times::past)]
-        to: Option<String>,
+        /// The letters.
+        #[command(flatten)]
+        letters: LetterRange,
     },
 }
 
@@ -326,6 +326,7 @@ impl ResourceCommand {
             | Self::SharedPolicy { api, .. }
             | Self::View { api, .. }
             | Self::TopicRule { api, .. }
+            | Self::DeadLetter { api, .. }
             | Self::Group { api, .. }
             | Self::Provider { api, .. }
             | Self::CertRule { api, .. }
@@ -372,6 +373,7 @@ impl ResourceCommand {
             Self::SharedPolicy { command, .. } => command.run(api, ResourceKind::SharedPolicies)?,
             Self::View { command, .. } => command.run(api, ResourceKind::Views)?,
             Self::TopicRule { command, .. } => command.run(api)?,
+            Self::DeadLetter { command, .. } => command.run(api)?,
             Self::Group { command, .. } => command.run(api)?,
             Self::Provider { command, .. } => command.run(api, ResourceKind::Providers)?,
             Self::CertRule { command, .. } => command.run(api, ResourceKind::CertificateRules)?,
@@ -497,15 +499,11 @@ impl LimitsCommand {
 
 impl TopicRuleCommand {
     fn run(&self, api: &ApiClient) -> Result<String, CallError> {
-        let letters = |name: &str| format!("/api/v1/access/topic_rules/{}/dead_letters", encode(name));
+        let path = |name: &str| format!("/api/v1/access/topic_rules/{}/dead_letters", encode(name));
         match self {
-            Self::DeadLetters { name, from } => dead_letters::list(api, &letters(name), from, &[]),
-            Self::Retry { name, from, to, again } => {
-                dead_letters::retry(api, &letters(name), from.as_deref(), to.as_deref(), *again)
-            }
-            Self::Discard { name, from, to } => {
-                dead_letters::discard(api, &letters(name), from.as_deref(), to.as_deref())
-            }
+            Self::DeadLetters { name, start } => dead_letters::list(api, &path(name), start, &[]),
+            Self::Retry { name, letters } => dead_letters::retry(api, &path(name), letters),
+            Self::Discard { name, letters } => dead_letters::discard(api, &path(name), letters),
             Self::Document(command) => command.run(api, ResourceKind::TopicRules),
             Self::Test(args) => args.run(api),
         }

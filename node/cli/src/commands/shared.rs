@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use ureq::http::Method;
 
 use super::access::{encode, pending, table, with_waiting};
-use super::dead_letters;
+use super::dead_letters::{self, LetterRange, LetterStart, RetriedLetters};
 use crate::client::{ApiClient, CallError};
 use crate::times::past;
 
@@ -86,36 +86,27 @@ pub enum SharedCommand {
         /// The NAME of $share/NAME/FILTER
         #[arg(value_parser = share_name)]
         name: String,
-        /// Start time: 1h (ago), 08:00, 2026-12-31T12:00:00Z, `first`, or the position of the previous dead letter
-        #[arg(long, value_name = "TIME", default_value = "first", allow_hyphen_values = true, value_parser = past)]
-        from: String,
+        /// The start.
+        #[command(flatten)]
+        start: LetterStart,
     },
     /// Sends dead letters again, each to its own shared subscription alone
     Retry {
         /// The NAME of $share/NAME/FILTER
         #[arg(value_parser = share_name)]
         name: String,
-        /// Time or position of the first [default: the oldest]
-        #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = past)]
-        from: Option<String>,
-        /// Time or position of the last [default: the newest]
-        #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = past)]
-        to: Option<String>,
-        /// Also send those that were retried before
-        #[arg(long)]
-        again: bool,
+        /// The letters.
+        #[command(flatten)]
+        letters: RetriedLetters,
     },
     /// Gives up dead letters, so that retention deletes them
     Discard {
         /// The NAME of $share/NAME/FILTER
         #[arg(value_parser = share_name)]
         name: String,
-        /// Time or position of the first [default: the oldest]
-        #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = past)]
-        from: Option<String>,
-        /// Time or position of the last [default: the newest]
-        #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = past)]
-        to: Option<String>,
+        /// The letters.
+        #[command(flatten)]
+        letters: LetterRange,
     },
 }
 
@@ -156,15 +147,11 @@ impl SharedCommand {
                 let answer = api.send(Method::DELETE, &policy_path(name), None)?;
                 pending(api, &answer, &format!("the policy of {name} is removed"))
             }
-            Self::DeadLetters { name, from } => {
-                dead_letters::list(api, &letters_path(name), from, &["reason", "member", "attempts"])?
+            Self::DeadLetters { name, start } => {
+                dead_letters::list(api, &letters_path(name), start, &["reason", "member", "attempts"])?
             }
-            Self::Discard { name, from, to } => {
-                dead_letters::discard(api, &letters_path(name), from.as_deref(), to.as_deref())?
-            }
-            Self::Retry { name, from, to, again } => {
-                dead_letters::retry(api, &letters_path(name), from.as_deref(), to.as_deref(), *again)?
-            }
+            Self::Discard { name, letters } => dead_letters::discard(api, &letters_path(name), letters)?,
+            Self::Retry { name, letters } => dead_letters::retry(api, &letters_path(name), letters)?,
         })
     }
 }

@@ -195,6 +195,9 @@ pub struct RetentionReport {
     /// See [`CleanedLog::counted_below`].
     #[prost(uint64, tag = "5")]
     pub counted_below: u64,
+    /// See [`CleanedLog::history_start`].
+    #[prost(uint64, tag = "11")]
+    pub history_start: u64,
     /// `None`: its history is within the limits.
     #[prost(message, optional, tag = "6")]
     pub kept_history: Option<KeptHistory>,
@@ -316,6 +319,7 @@ pub struct IndexAtCut {
 pub struct CleanedLog {
     published: RwLock<Arc<IndexAtCut>>,
     counted_below: AtomicU64,
+    history_start: AtomicU64,
 }
 
 impl CleanedLog {
@@ -333,6 +337,16 @@ impl CleanedLog {
     /// The losses below this offset were counted at their cut, so a session that finds the gap does not count them again.
     pub fn counted_below(&self) -> u64 {
         self.counted_below.load(Ordering::Relaxed)
+    }
+
+    /// The offset at which the log would begin if nobody were owed anything.
+    pub fn history_start(&self) -> u64 {
+        self.history_start.load(Ordering::Relaxed)
+    }
+
+    /// Raises [`CleanedLog::history_start`].
+    pub fn history_ended(&self, below: u64) {
+        self.history_start.fetch_max(below, Ordering::Relaxed);
     }
 
     /// Raises [`CleanedLog::counted_below`].

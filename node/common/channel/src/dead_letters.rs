@@ -1,8 +1,12 @@
 //! The dead letters that are owed in the whole cluster, and the room that they may take. The hub counts them for all threads.
+//!
+//! The letters that any client can cause are *bounded*: they have a room of their own, in which the oldest give way to new ones.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, PoisonError, RwLock};
 
+use holdfast_node_base::characters::has_disallowed;
+use holdfast_node_base::topic::REFUSED_LETTERS;
 use holdfast_node_state::partition::dead_letters::LetterCount;
 
 /// Owed letters get this part of the disk.
@@ -11,29 +15,56 @@ const DISK_DIVISOR: u64 = 10;
 const ROOM_BYTES_MAX: u64 = 1 << 30;
 /// A source with less than this part of the room never stops, so that it does not pay for another one.
 const SOURCE_DIVISOR: u64 = 10;
+/// The bounded letters get this part of the room once more.
+const BOUNDED_DIVISOR: u64 = 2;
+/// Senders of refused messages that are a source of their own, about. The status of each node lists all sources.
+const SENDERS_MAX: usize = 64;
+/// Bytes of the name of such a source, at most.
+const SENDER_BYTES_MAX: usize = 128;
+/// The source of all further senders.
+const OTHER_SENDERS: &str = "others";
 
 /// The owed dead letters at one time.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct LetterUsage {
     /// By the first two levels of their topics, such as `$dead_letter/orders`.
     pub sources: BTreeMap<String, LetterCount>,
-    /// The bytes that all of them may take.
+    /// The bytes that those may take that are not bounded.
     pub room_bytes: u64,
+    /// The sources that have lost bounded letters since they last had none.
+    pub overflowed: BTreeSet<String>,
     is_full: bool,
+    senders: usize,
 }
 
 impl LetterUsage {
     /// The usage on a disk of this size.
     pub fn new(sources: BTreeMap<String, LetterCount>, disk_bytes: u64) -> Self {
         let room_bytes = (disk_bytes / DISK_DIVISOR).min(ROOM_BYTES_MAX);
-        let is_full = sources.values().map(|count| count.bytes).sum::<u64>() >= room_bytes;
-        Self { sources, room_bytes, is_full }
+        let is_full = sources.values().map(|count| count.unbounded_bytes()).sum::<u64>() >= room_bytes;
+        let senders = sources.keys().filter(|source| source.starts_with(REFUSED_LETTERS)).count();
+        Self { sources, room_bytes, overflowed: BTreeSet::new(), is_full, senders }
     }
 
-    /// Whether further dead letters of a source are refused.
+    /// The bytes that the bounded letters may take.
+    pub fn bounded_room_bytes(&self) -> u64 {
+        self.room_bytes / BOUNDED_DIVISOR
+    }
+
+    /// Whether further dead letters of a source are refused, unless they are bounded.
     pub fn is_stopped(&self, source: &str) -> bool {
-        self.is_full
-            && self.sources.get(source).is_some_and(|count| count.bytes >= self.room_bytes / SOURCE_DIVISOR)
+        let is_large = |count: &LetterCount| count.unbounded_bytes() >= self.room_bytes / SOURCE_DIVISOR;
+        self.is_full && self.sources.get(source).is_some_and(is_large)
+    }
+
+    /// The source for the refused messages of a user, or else of a client id.
+    pub fn source_of_sender(&self, name: &str) -> String {
+        let is_level = (1..=SENDER_BYTES_MAX).contains(&name.len())
+            && !name.contains(['/', '+', '#'])
+            && !has_disallowed(name);
+        let own = [REFUSED_LETTERS, name].concat();
+        let has_place = self.senders < SENDERS_MAX || self.sources.contains_key(&own);
+        if is_level && has_place { own } else { [REFUSED_LETTERS, OTHER_SENDERS].concat() }
     }
 }
 
@@ -66,12 +97,32 @@ mod tests {
     fn beyond_a_tenth_of_the_disk_only_the_large_sources_stop() {
         let stopped = |large: u64, disk_bytes| {
             let sources = [("large", large), ("medium", 10), ("small", 9)];
-            let sources = sources.map(|(name, bytes)| (name.to_owned(), LetterCount { letters: 1, bytes }));
+            let sources = sources
+                .map(|(name, bytes)| (name.to_owned(), LetterCount { letters: 1, bytes, bounded_bytes: 0 }));
             let usage = LetterUsage::new(sources.into(), disk_bytes);
             ["large", "medium", "small", "new"].map(|name| usage.is_stopped(name))
         };
         assert_eq!(stopped(80, 1_000), [false; 4]);
         assert_eq!(stopped(81, 1_000), [true, true, false, false]);
         assert_eq!(stopped(ROOM_BYTES_MAX, u64::MAX), [true, false, false, false]);
+    }
+
+    #[test]
+    fn bounded_letters_stop_nobody_and_late_senders_share_one_source() {
+        let count = LetterCount { letters: 1, bytes: 1_000, bounded_bytes: 1_000 };
+        let usage = |senders: usize| {
+            LetterUsage::new(
+                (0..senders).map(|name| (format!("{REFUSED_LETTERS}{name}"), count)).collect(),
+                1_000,
+            )
+        };
+        assert!(!usage(1).is_stopped("$dead_letter/refused:0"));
+        let source =
+            |senders, name| usage(senders).source_of_sender(name)[REFUSED_LETTERS.len()..].to_owned();
+        assert_eq!(
+            ["ann", "a/b", "", "a\n"].map(|name| source(1, name)),
+            ["ann", "others", "others", "others"]
+        );
+        assert_eq!(["ann", "7"].map(|name| source(SENDERS_MAX, name)), ["others", "7"]);
     }
 }

@@ -49,6 +49,9 @@ pub struct Qos0Pause {
     pub number: u64,
     /// They replace those of the last notice.
     pub partitions: BTreeSet<Partition>,
+    /// Groups that are about to move, with their terms. Their dispatchers assign nothing more, and commit their windows before the
+    /// worker confirms the notice.
+    pub closing: BTreeSet<(GroupId, u64)>,
 }
 
 /// An event for a worker.

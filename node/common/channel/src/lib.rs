@@ -29,6 +29,7 @@ pub mod topic_rates;
 pub mod dropped_messages;
 pub mod shared_state;
 pub mod worker_interest;
+pub mod refused_backlogs;
 pub mod cleaning;
 pub mod kept_history;
 pub mod dead_letters;

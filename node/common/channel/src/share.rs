@@ -137,6 +137,12 @@ pub struct ShareMember {
     /// The number up to which `capacity` grows while it acknowledges quickly. At or below `capacity` that is fixed.
     #[prost(uint32, tag = "14")]
     pub capacity_max: u32,
+    /// Its Maximum Packet Size. `None`: it is on a node of an earlier release.
+    #[prost(uint32, optional, tag = "15")]
+    pub packet_max: Option<u32>,
+    /// Messages of QoS 1 that it has just finished, of which the last dispatcher may not have committed that.
+    #[prost(message, repeated, tag = "16")]
+    pub finished: Vec<ShareHeld>,
 }
 
 /// An unfinished message of a member.

@@ -4,7 +4,7 @@
 //! A value may be slightly out of date, which does no harm: a QoS 0 message carries the term in which it was routed,
 //! and a node that has seen a higher term drops it.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
 use holdfast_log::GroupId;
@@ -12,6 +12,8 @@ use holdfast_node_access::logins::Logins;
 use holdfast_node_access::{Policy, Secrets};
 use holdfast_node_api::answer::{Bottleneck, StartFault};
 use holdfast_node_base::cluster_time::ClusterTime;
+use holdfast_node_base::fault::Fault;
+use holdfast_node_base::feature::Feature;
 use holdfast_node_base::limits::SharedLimits;
 use holdfast_node_base::metrics::NodeTotals;
 use holdfast_node_base::routing::{META, Partition, Routing};
@@ -33,6 +35,7 @@ use crate::next_round::NextRound;
 use crate::publish_load::PublishLoad;
 use crate::read_thresholds::ReadThresholds;
 use crate::reconnects::Reconnects;
+use crate::refused_backlogs::RefusedBacklogsCell;
 use crate::retained_usage::RetainedUsages;
 use crate::share_limit::ShareLimit;
 use crate::share_policy::SharePolicyCell;
@@ -103,6 +106,10 @@ pub struct SharedState {
     single_node: bool,
     has_shares: AtomicBool,
     ignore_local_replicas: bool,
+    /// The planted fault, for code that has no settings.
+    pub fault: Option<Fault>,
+    /// See [`SharedState::allows`]. 0 until the hub sets it, which allows nothing.
+    feature_level: AtomicU32,
     /// Whether each session group is local, and each partition.
     local: [Box<[AtomicBool]>; 2],
     /// [`Unwanted`] by partition: 0 is always, `u64::MAX` is never. No leader has one of these terms.
@@ -141,6 +148,8 @@ pub struct SharedState {
     storage_refusal: RwLock<Option<String>>,
     /// By partition: whether full disks leave it no majority with room.
     full: Box<[AtomicBool]>,
+    /// The backlogs that get no more messages, because the disks are nearly full.
+    pub refused_backlogs: RefusedBacklogsCell,
     /// Retained messages of the users with a quota.
     pub retained_usages: RetainedUsages,
     /// Windows of slow clients between their connections.
@@ -155,7 +164,7 @@ pub struct SharedState {
     pub topic_rules: TopicRuleCell,
     /// The last messages that sessions have passed without a successful delivery.
     pub dropped_deliveries: DroppedDeliveries,
-    /// Whether the cluster has an integration or a policy of shared subscriptions, and so may get dead letters.
+    /// Whether the cluster has dead letters, or an integration or a policy of shared subscriptions that may get some.
     pub expects_dead_letters: AtomicBool,
     /// The dead letters that are owed.
     pub dead_letters: LetterUsageCell,
@@ -219,6 +228,8 @@ impl SharedState {
             single_node,
             has_shares: AtomicBool::new(false),
             ignore_local_replicas: false,
+            fault: None,
+            feature_level: AtomicU32::new(0),
             local: [route.session_groups(), route.partitions()]
                 .map(|count| (0..count).map(|_| AtomicBool::new(true)).collect()),
             unwanted: route.all_partitions().map(|_| AtomicU64::new(0)).collect(),
@@ -249,6 +260,7 @@ impl SharedState {
             read_thresholds: OnceLock::new(),
             storage_refusal: RwLock::default(),
             full: route.all_partitions().map(|_| AtomicBool::new(false)).collect(),
+            refused_backlogs: RefusedBacklogsCell::default(),
             retained_usages: RetainedUsages::default(),
             slow_readers: SlowReaders::default(),
             absent_filters: AbsentFilters::default(),
@@ -273,6 +285,19 @@ impl SharedState {
             start_faults: RwLock::default(),
             next_round: NextRound::default(),
             publish_load: PublishLoad::new(workers),
+        }
+    }
+
+    /// Whether a feature may be used. It follows `Meta::presumes`, so the first clients of a new cluster need not wait for its level.
+    pub fn allows(&self, feature: Feature) -> bool {
+        feature.is_allowed_at(self.feature_level.load(Ordering::Acquire))
+    }
+
+    /// Sets the level of [`SharedState::allows`]. Called by the hub in each turn.
+    pub fn set_feature_level(&self, level: u32) {
+        // A store would take the neighbouring fields out of the caches of the workers.
+        if self.feature_level.load(Ordering::Acquire) != level {
+            self.feature_level.store(level, Ordering::Release);
         }
     }
 

@@ -73,8 +73,8 @@ fn first_beyond(route: Routing, histories: &[History], mut total: u64) -> Option
     None
 }
 
-/// The size to which the largest partitions are cut so that all together have `total` bytes (max-min fairness). `None`: they fit.
-pub(crate) fn fair_share(mut sizes: Vec<u64>, mut total: u64) -> Option<u64> {
+/// The size to which the largest are cut so that all together have `total` bytes (max-min fairness). `None`: they fit.
+pub fn fair_share(mut sizes: Vec<u64>, mut total: u64) -> Option<u64> {
     sizes.sort_unstable();
     for (at, size) in sizes.iter().enumerate() {
         let share = total / (sizes.len() - at) as u64;

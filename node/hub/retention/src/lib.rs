@@ -13,7 +13,7 @@ mod history_limit;
 
 pub use cut::{Cut, Targets};
 pub use floors::{Floors, PartitionFloor};
-pub use history_limit::{GenerationLimit, History, HistoryLimit};
+pub use history_limit::{GenerationLimit, History, HistoryLimit, fair_share};
 pub use led_partition::{GroupReport, LedPartition, NextCut, RangeReader};
 pub use room::{PartitionLoad, PartitionRoom, Shortage, divide_room};
 pub use schedule::{LastRound, RoundInputs, Urgency};

@@ -418,7 +418,9 @@ impl Groups {
                 && let Some(partition) = Partition::of_group(group)
                 && !self.leads(group)
             {
-                self.leaders.shared().cleaned[partition.index()].loss_counted(retention.counted_below);
+                let cleaned = &self.leaders.shared().cleaned[partition.index()];
+                cleaned.loss_counted(retention.counted_below);
+                cleaned.history_ended(retention.history_start);
                 self.retention[partition.index()] = retention;
             }
             if let Some((gaps, partition)) = report.gaps.take().zip(Partition::of_group(group)) {

@@ -48,7 +48,7 @@ pub(crate) fn advance_lease(hub: &mut Hub) {
     hub.check_lease();
     // A snapshot of the meta group may have changed the level.
     hub.shut_out_old_releases();
-    hub.clock.settle(hub.groups.meta().count());
+    hub.settle_clock();
     if hub.clock.is_behind() {
         hub.stop_serving(
             "its group time is far behind that of the other nodes, as after a sleep of its machine",

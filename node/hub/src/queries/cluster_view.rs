@@ -19,7 +19,7 @@ use holdfast_node_channel::query::status::{LeaderChange, NodeSample};
 use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_state::meta::Node as Row;
 use holdfast_node_state::session::SLOW_BEHIND;
-use holdfast_node_time::{Now, millis};
+use holdfast_node_time::{ClockDoubt, Now, millis};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -54,6 +54,7 @@ pub(crate) struct ClusterView<'a> {
     pub(crate) stopping: bool,
     pub(crate) now: Now,
     pub(crate) is_time_settled: bool,
+    pub(crate) clock_doubt: Option<ClockDoubt>,
     /// Filters of this node that cover all partitions.
     pub(crate) wide_filters: usize,
 }
@@ -208,6 +209,9 @@ impl ClusterView<'_> {
         }
         if let Some(progress) = self.catch_up().filter(|progress| progress.delays_serving) {
             return Some(format!("it is catching up ({})", CatchUp::from(progress).remainder()));
+        }
+        if let Some(doubt) = self.clock_doubt {
+            return Some(doubt.sentence(millis(self.now.monotonic)));
         }
         if self.serving.is_some() && !self.is_time_settled {
             return Some("it is comparing its clock with those of the other nodes".to_owned());

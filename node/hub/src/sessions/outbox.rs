@@ -201,15 +201,13 @@ impl OutboxProgress {
     ) {
         // The end of a session comes after all its requests.
         let has_session_ended = op.at.number == u64::MAX;
-        // Only the dispatcher knows the mount point, and so the policy that applies.
-        let has_policies = !groups.leaders.shared().share_policies.get().0.is_empty();
         let to = groups.route.share_group(&op.share);
         let may_owe =
             !groups.leads(to)
                 || groups.machines.sessions_of(to).share(&op.share).is_some_and(|share| {
                     share.window.has_dead_letters && !share.window.assignments.is_empty()
                 });
-        if has_session_ended && has_policies && may_owe {
+        if has_session_ended && may_owe {
             self.ended_members.push((op, then));
         } else {
             proposals.push_op(to, Kind::ShareLeave(op), then);

@@ -4,6 +4,8 @@
 use holdfast_cluster::placement::MemberState;
 use holdfast_log::NodeId;
 use holdfast_node_access::{CredentialId, OwnerRoles, Policy, Subject, SubjectUser, Succession};
+use holdfast_node_base::feature::Feature;
+use holdfast_node_base::routing::hash;
 use holdfast_node_state::session::op::Attach;
 use holdfast_node_state::session::record::Core;
 
@@ -43,6 +45,9 @@ pub(super) fn check(hub: &mut Hub, mut attach: Attach, then: impl FnOnce(&mut Hu
         return then(hub, attach);
     };
     attach.checks_user = true;
+    if hub.shared.allows(Feature::PasswordFileOfSession) {
+        attach.password_file = password_file(&policy, client).unwrap_or(0);
+    }
     // A session from before these rules has no owner. Its messages were for an anonymous client without a mount point.
     let is_another =
         client.is_scoped() || policy.has_listener_rules() && client.user != SubjectUser::Anonymous;
@@ -60,10 +65,15 @@ pub(super) fn check(hub: &mut Hub, mut attach: Attach, then: impl FnOnce(&mut Hu
     let epoch = core.epoch;
     let owner = Subject::parse(&subject);
     let is_same_user = owner.user == client.user;
+    let has_same_file = core.password_file != 0 && core.password_file == attach.password_file;
     match Succession::of(&policy, owner, client) {
-        Succession::Resume => then(hub, Attach { replaced_user: subject, ..attach }),
+        Succession::Resume => then(hub, resuming(attach, subject)),
+        Succession::ResumeIfRenamed if has_same_file => {
+            if_all_nodes_agree(hub, attach, subject, resuming, then)
+        }
+        Succession::ResumeIfRenamed => then(hub, attach),
         Succession::Replace if is_same_user => then(hub, replacing(attach, subject)),
-        Succession::Replace => replace_if_all_nodes_agree(hub, attach, subject, then),
+        Succession::Replace => if_all_nodes_agree(hub, attach, subject, replacing, then),
         Succession::Refuse => decide_by_credential(hub, attach, subject, epoch, then),
     }
 }
@@ -80,10 +90,11 @@ fn is_replaceable(policy: &Policy, core: &Core, client_roles: &[String]) -> bool
 }
 
 /// Each node has its own password files and listeners, so the owner may be missing only here.
-fn replace_if_all_nodes_agree(
+fn if_all_nodes_agree(
     hub: &mut Hub,
     attach: Attach,
     subject: String,
+    succeed: fn(Attach, String) -> Attach,
     then: impl FnOnce(&mut Hub, Attach) + Send + 'static,
 ) {
     let members = hub.groups.meta().nodes().filter(|(_, row)| row.member_state() != MemberState::Removed);
@@ -97,7 +108,7 @@ fn replace_if_all_nodes_agree(
     leader_queries::ask_nodes(hub, &members, &query, QUERY_TIMEOUT, move |hub, answers| {
         let is_gone = answers.is_some_and(|answers| !answers.contains(&false));
         if hub.boot() == boot {
-            then(hub, if is_gone { replacing(attach, subject) } else { attach });
+            then(hub, if is_gone { succeed(attach, subject) } else { attach });
         }
     });
 }
@@ -135,6 +146,17 @@ fn decide_by_credential(
         }
         then(hub, attach);
     });
+}
+
+/// See [`Attach::password_file`].
+fn password_file(policy: &Policy, client: Subject<'_>) -> Option<u32> {
+    let SubjectUser::File { listener, .. } = client.user else { return None };
+    let path = policy.listener_named(listener?)?.rules.password_file.as_ref()?;
+    Some(hash(path.as_os_str().as_encoded_bytes()) as u32)
+}
+
+fn resuming(attach: Attach, subject: String) -> Attach {
+    Attach { replaced_user: subject, ..attach }
 }
 
 fn replacing(attach: Attach, subject: String) -> Attach {

@@ -16,6 +16,8 @@ const CHECK_BYTES: u64 = 256 * 1024 * 1024;
 const SLACK_PERCENT: u64 = 20;
 /// Lowest limit for the bytes of all partitions that follows from the disk.
 const RETENTION_BYTES_MIN: u64 = 16 << 20;
+/// History gets this part of its limit while backlogs are refused. Otherwise it would fill the room that they leave.
+const SHORT_HISTORY_DIVISOR: u64 = 4;
 
 /// Limits of the storage.
 #[derive(Clone, Copy, Debug)]
@@ -97,6 +99,8 @@ pub(crate) struct DiskSpace {
     low_bytes: Option<u64>,
     /// The limit that makes this node full.
     limit_reached: Option<StorageLimit>,
+    /// The largest backlogs get no more messages.
+    pub(super) refuses_backlogs: bool,
     /// The disk of any node is full.
     is_any_full: bool,
     /// Groups without a majority that has room.
@@ -211,7 +215,9 @@ impl DiskSpace {
             }
             _ => {}
         }
-        self.retention_bytes = Some(limits.retention_bytes(usage));
+        let divisor =
+            if self.refuses_backlogs && limits.node_bytes.is_none() { SHORT_HISTORY_DIVISOR } else { 1 };
+        self.retention_bytes = Some(limits.retention_bytes(usage) / divisor);
         self.low_bytes = Some(limits.low_bytes(usage));
         !std::mem::replace(&mut self.is_any_full, short || over || peer_full) && self.is_any_full
     }

@@ -24,6 +24,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// The nodes together write this part of the headroom in an interval. A record is written twice, and shows in the figures of a
 /// peer only some intervals later.
 const INTERVALS: u64 = 16;
+/// A node that is nearly full stays so until it uses this much less, in percent of its available space.
+const SLACK_PERCENT: u64 = 5;
 
 /// The free bytes that a node may use in order to make room.
 pub(super) fn usable_bytes(free: u64, reserve_bytes: u64) -> u64 {
@@ -37,6 +39,14 @@ pub(super) struct NodeSpace {
     pub(super) stored: u64,
     pub(super) free: u64,
     pub(super) storage: NodeStorage,
+}
+
+impl NodeSpace {
+    /// The stored part of the space that the store can get, in percent.
+    fn used_percent(self) -> u64 {
+        let on_disk = (self.stored + self.free).saturating_sub(self.storage.reserve_bytes);
+        self.stored * 100 / on_disk.min(self.storage.bytes_max.unwrap_or(u64::MAX)).max(1)
+    }
 }
 
 /// What a node can still take.
@@ -55,6 +65,8 @@ pub(super) struct Headroom {
     stored_when_full: BTreeMap<NodeId, u64>,
     /// Of the nodes that are up.
     rooms: BTreeMap<NodeId, Room>,
+    /// The stored bytes of those that are nearly full.
+    pub(super) nearly_full: BTreeMap<NodeId, u64>,
     /// What this node has admitted in the current interval.
     admitted: u64,
     interval_end: Duration,
@@ -68,6 +80,13 @@ impl Headroom {
             self.interval_end = now + INTERVAL;
             self.admitted = 0;
         }
+    }
+
+    /// Finds the nodes that use this part of their available space, in percent.
+    pub(super) fn find_nearly_full(&mut self, nodes: &[NodeSpace], percent: u64) {
+        let slack = |node| if self.nearly_full.contains_key(node) { SLACK_PERCENT } else { 0 };
+        let nearly_full = nodes.iter().filter(|space| space.used_percent() + slack(&space.node) >= percent);
+        self.nearly_full = nearly_full.map(|space| (space.node, space.stored)).collect();
     }
 
     fn room_of(&mut self, NodeSpace { node, stored, free, storage }: NodeSpace) -> Room {

@@ -46,13 +46,17 @@ const PAUSE_MAX: Duration = Duration::from_secs(10);
 const SWEEP_STEP: u32 = 256;
 /// The same for all groups that a node leads.
 const SWEPT_MAX: u32 = 2_048;
+/// Used part of the available space from which the largest backlogs are refused. Cleaning needs an eighth of history beside them.
+const REFUSING_PERCENT: u64 = 85;
+/// The same with `drop_oldest`, which needs the space before it for the time in which the files shrink.
+const REFUSING_AFTER_DROPS_PERCENT: u64 = 95;
 
 /// Maintenance of one node.
 #[derive(Debug)]
 pub(crate) struct Maintenance {
     pub(crate) limits: StorageLimits,
     pub(crate) space: DiskSpace,
-    headroom: Headroom,
+    pub(super) headroom: Headroom,
     /// As of the last look at the garbage.
     pub(crate) shortage: Option<Shortage>,
     pub(crate) syncs: SyncTimes,
@@ -80,7 +84,7 @@ pub(crate) struct Maintenance {
 pub(crate) enum MaintenanceAction {
     /// Propose the end of sessions and retained messages whose deadline has passed.
     ProposeExpired,
-    /// Update the gauges.
+    /// Update the gauges, and the backlogs that are refused.
     UpdateGauges,
     /// Compact the logs, and check the members of shared subscriptions.
     CleanUp,
@@ -179,6 +183,7 @@ impl Maintenance {
                 state: usage.state_bytes,
                 messages: partitions.map(|status| status.log_bytes).sum(),
             };
+            self.space.refuses_backlogs = groups.leaders.shared().refused_backlogs.is_in_use();
             if self.space.update(usage, &self.limits, peers.any_full()) {
                 self.retention.check_soon();
             }
@@ -234,7 +239,10 @@ impl Maintenance {
             let storage = figures.storage?.into();
             Some(NodeSpace { node, stored: figures.stored_bytes, free: figures.disk_free_bytes, storage })
         });
-        self.headroom.update(now, others.chain([own]));
+        let nodes: Vec<_> = others.chain([own]).collect();
+        let percent = if self.limits.drops_oldest { REFUSING_AFTER_DROPS_PERCENT } else { REFUSING_PERCENT };
+        self.headroom.find_nearly_full(&nodes, percent);
+        self.headroom.update(now, nodes.into_iter());
     }
 
     /// Whether an entry may be stored that a reader has to write before it releases the log.
@@ -246,7 +254,8 @@ impl Maintenance {
     /// The limit because of which messages are refused: that of this node, or else that of another one.
     fn refusal_cause(&self, groups: &Groups, peers: &Peers) -> Option<String> {
         if self.space.refusing().is_empty() {
-            return None;
+            let cause = "the disks are nearly full, and it would add to one of the largest backlogs";
+            return self.space.refuses_backlogs.then(|| cause.to_owned());
         }
         let own = self.space.report(&self.limits).cause(groups.node.get());
         let of_peer = |node| NodeStorage::from(peers.node_figures(node)?.storage?).cause(node.get());

@@ -1,6 +1,7 @@
 //! The disk of this node: retention, flushes, free space, sync times and backups.
 
 pub(crate) mod log_bounds;
+pub(crate) mod largest_backlogs;
 pub(crate) mod maintenance;
 mod shortage;
 mod garbage_schedule;

@@ -23,9 +23,10 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_cluster::time::JUMP_MS_MIN;
+use holdfast_cluster::time::{DAY_MS, JUMP_MS_MIN};
 use holdfast_log::NodeId;
 use holdfast_node_base::clock::apart;
+use holdfast_node_base::housekeeping;
 
 use crate::downtime::Estimate;
 
@@ -33,6 +34,30 @@ use crate::downtime::Estimate;
 pub(crate) const STEP_MS_MAX: u64 = 3_000;
 /// Time in which each node that can be reached reports. It sends a status each second.
 const REPORTS_MS: u64 = 1_500;
+/// A longer downtime is more likely a wrong clock. Once it counts, no correction brings the expired sessions back.
+const DOWNTIME_MS_MAX: u64 = 90 * DAY_MS;
+/// Time that NTP or an operator then has to set the clock.
+const CLOCK_WAIT_MS: u64 = 180_000;
+
+/// A node waits for its clock, because that shows a very long downtime.
+#[derive(Clone, Copy, Debug)]
+pub struct ClockDoubt {
+    downtime_ms: u64,
+    /// Monotonic time from which it believes the clock, ms.
+    until: u64,
+}
+
+impl ClockDoubt {
+    /// The wait in words, at a monotonic time in ms.
+    pub fn sentence(self, now: u64) -> String {
+        format!(
+            "its clock says that it was stopped for {} days, so it waits {} s more before it serves and deletes what has expired; \
+             if the clock is wrong, set it now or stop the node",
+            self.downtime_ms / DAY_MS,
+            self.until.saturating_sub(now).div_ceil(1_000)
+        )
+    }
+}
 
 /// What another node says about its group time.
 #[derive(Clone, Copy, Debug)]
@@ -88,6 +113,8 @@ pub(crate) struct GroupTime {
     /// The highest stamp that this process has applied. The time never steps back below it.
     applied_stamp: u64,
     lease_ms: u64,
+    /// It outlasts a boot epoch, so that the wait ends.
+    doubt: Option<ClockDoubt>,
 }
 
 impl GroupTime {
@@ -95,7 +122,7 @@ impl GroupTime {
     pub(crate) fn new(last_stamp: Option<u64>, system_time: u64, lease_ms: u64, now: u64) -> Self {
         let logged = last_stamp.map(|stamp| stamp.saturating_sub(now));
         let base = logged.unwrap_or(system_time.saturating_sub(now));
-        Self { state: State::Starting { logged }, base, applied_stamp: 0, lease_ms }
+        Self { state: State::Starting { logged }, base, applied_stamp: 0, lease_ms, doubt: None }
     }
 
     pub(crate) fn base(&self) -> u64 {
@@ -104,6 +131,23 @@ impl GroupTime {
 
     pub(crate) fn is_settled(&self) -> bool {
         matches!(self.state, State::Settled | State::Serving { .. } | State::Behind { .. })
+    }
+
+    pub(crate) fn doubt(&self) -> Option<ClockDoubt> {
+        self.doubt.filter(|_| matches!(self.state, State::CountingDowntime { .. }))
+    }
+
+    /// Whether the node waits for its clock, which shows this downtime.
+    fn doubts(&mut self, downtime_ms: u64, now: u64) -> bool {
+        if downtime_ms <= DOWNTIME_MS_MAX {
+            return false;
+        }
+        let doubt = self.doubt.get_or_insert_with(|| {
+            let doubt = ClockDoubt { downtime_ms, until: now + housekeeping::period_ms(CLOCK_WAIT_MS) };
+            tracing::warn!("this node does not serve yet: {}", doubt.sentence(now));
+            doubt
+        });
+        now < doubt.until
     }
 
     pub(crate) fn is_behind(&self) -> bool {
@@ -207,11 +251,19 @@ impl GroupTime {
     }
 
     /// Ends a wait if it can, in a cluster of `nodes` nodes. `estimate` gets the base that the log shows.
-    pub(crate) fn settle(&mut self, nodes: usize, estimate: impl FnOnce(Option<u64>) -> Estimate, now: u64) {
+    /// `is_restored`: the log is that of a backup, which may have any age.
+    pub(crate) fn settle(
+        &mut self,
+        nodes: usize,
+        is_restored: bool,
+        estimate: impl FnOnce(Option<u64>) -> Estimate,
+        now: u64,
+    ) {
         match self.state {
             State::CountingDowntime { logged, deadline } => {
                 let Estimate { base, is_final } = estimate(logged);
-                if !is_final && now < deadline {
+                let downtime_ms = base.zip(logged).map_or(0, |(base, logged)| base.saturating_sub(logged));
+                if !is_final && now < deadline || !is_restored && self.doubts(downtime_ms, now) {
                     return;
                 }
                 if !is_final {

@@ -10,7 +10,7 @@ use holdfast_node_base::clock::Clock;
 
 use crate::date_jumps::DateJumps;
 use crate::downtime;
-use crate::group_time::{GroupTime, Report};
+use crate::group_time::{ClockDoubt, GroupTime, Report};
 use crate::wall_clocks::WallClocks;
 
 /// Time on its way after which a report would look like a clock that is behind.
@@ -100,6 +100,11 @@ impl HubClock {
         self.time.is_settled()
     }
 
+    /// The reason why it is not, if the node waits for its clock.
+    pub fn doubt(&self) -> Option<ClockDoubt> {
+        self.time.doubt()
+    }
+
     /// Whether the node has to end its boot, because group time would jump under its clients.
     pub fn is_behind(&self) -> bool {
         self.time.is_behind()
@@ -149,11 +154,17 @@ impl HubClock {
         self.change(|time, now| time.boot_granted(millis(requested_at), now));
     }
 
-    /// Settles group time in a cluster of `nodes` nodes, if the node has a boot epoch and has heard enough.
-    pub fn settle(&mut self, nodes: usize) {
+    /// Settles group time in a cluster of `nodes` nodes, if the node has a boot epoch and has heard enough. `is_restored`: this is
+    /// the first start after a restore or a recovery.
+    pub fn settle(&mut self, nodes: usize, is_restored: bool) {
         let Self { time, walls, jumps, .. } = self;
         let now = millis(self.clock.monotonic());
-        time.settle(nodes, |logged| downtime::estimate(logged, walls, nodes, jumps.offsets(), now), now);
+        time.settle(
+            nodes,
+            is_restored,
+            |logged| downtime::estimate(logged, walls, nodes, jumps.offsets(), now),
+            now,
+        );
         self.share_base();
     }
 

@@ -17,4 +17,5 @@ mod wall_clocks;
 #[cfg(test)]
 mod tests;
 
+pub use group_time::ClockDoubt;
 pub use hub_clock::{ClockReport, HubClock, Now, millis};

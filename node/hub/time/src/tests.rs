@@ -47,6 +47,7 @@ struct Node {
     nodes: usize,
     has_boot: bool,
     is_serving: bool,
+    is_restored: bool,
 }
 
 impl Node {
@@ -56,7 +57,7 @@ impl Node {
         let offsets = DateOffsets::default();
         let lease = Duration::from_millis(LEASE);
         let time = HubClock::new(NodeId::new(1), clock.clone(), Arc::default(), last, &offsets, lease);
-        Self { clock, time, offsets, nodes, has_boot: false, is_serving: false }
+        Self { clock, time, offsets, nodes, has_boot: false, is_serving: false, is_restored: false }
     }
 
     /// A node that has started, and got its boot epoch from a leader whose time is not settled.
@@ -137,7 +138,7 @@ impl Node {
         if let Some(offsets) = self.time.begin_turn(self.nodes, self.has_boot) {
             self.commit(offsets);
         }
-        self.time.settle(self.nodes);
+        self.time.settle(self.nodes, self.is_restored);
         if self.time.is_behind() {
             self.end_boot();
         } else if self.has_boot && self.time.is_settled() && !self.is_serving {
@@ -442,5 +443,31 @@ proptest! {
             }
             prop_assert!(!was_serving || (before..=before + STEP_MS_MAX).contains(&node.base()));
         }
+    }
+}
+
+#[test]
+fn after_a_stop_of_more_than_90_days_a_node_waits_for_its_clock() {
+    let ahead = TODAY + 3_650 * DAY;
+    let waiting = || {
+        let mut node = Node::start(1, YESTERDAY, ahead);
+        node.run(&[ahead]);
+        let sentence = node.time.doubt().expect("it waits").sentence(0);
+        assert!(!node.is_serving && sentence.contains("stopped for 3651 days"), "{sentence}");
+        node
+    };
+    let mut corrected = waiting();
+    assert_eq!(corrected.run(&[TODAY])[0], TODAY);
+    assert!(corrected.is_serving && corrected.time.doubt().is_none());
+    let mut believed = waiting();
+    believed.pass(180_000);
+    assert_eq!(believed.run(&[ahead])[0], ahead);
+}
+
+#[test]
+fn neither_a_stop_of_90_days_nor_a_restore_waits() {
+    for (days, is_restored) in [(90, false), (3_650, true)] {
+        let mut node = Node { is_restored, ..Node::start(1, TODAY, TODAY + days * DAY) };
+        assert_eq!(node.run(&[TODAY + days * DAY])[0], TODAY + days * DAY);
     }
 }

@@ -136,7 +136,8 @@ impl Policy {
         readings.min_by_key(|id| id.len()).unwrap_or(session_id)
     }
 
-    pub(crate) fn listener_named(&self, name: &str) -> Option<&ListenerAccess> {
+    /// The access of the listener with this name.
+    pub fn listener_named(&self, name: &str) -> Option<&ListenerAccess> {
         self.files.listeners.iter().find(|listener| listener.name == name)
     }
 

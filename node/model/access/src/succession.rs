@@ -11,6 +11,9 @@ use crate::subject::{Subject, SubjectUser};
 pub enum Succession {
     /// Both subjects name the same user, source and mount point.
     Resume,
+    /// The owner's listener is unknown here, and the client has its name and mount point. It resumes if it has the same password
+    /// file, and no node has that listener.
+    ResumeIfRenamed,
     /// The owner cannot come back, so its session ends.
     Replace,
     /// The session stays with its owner, unless [`OwnerRoles`] allow its end. The caller finds out whether a stored credential
@@ -35,7 +38,10 @@ impl Succession {
             SubjectUser::File { listener: Some(listener), name } => match policy.listener_named(listener) {
                 Some(listener) => listener.users.as_ref().is_some_and(|users| users.contains_key(name)),
                 // Only other nodes have the listener, or it was renamed.
-                None => client.name() != Some(name),
+                None if client.name() == Some(name) && owner.mount_point == client.mount_point => {
+                    return Self::ResumeIfRenamed;
+                }
+                None => true,
             },
             SubjectUser::Imported(name) if name.is_empty() || client.name() == Some(name) => {
                 return Self::Resume;

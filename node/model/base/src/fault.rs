@@ -145,11 +145,33 @@ pub enum Fault {
     RepeatIgnoresNoLocal,
     /// Retention ignores a session that was resumed with a Session Expiry Interval of 0.
     FloorIgnoresResumed,
+    /// A shared subscription without a policy drops what a member cannot get or finish.
+    ShareDropsUndelivered,
+    /// An MQTT 3.x client is disconnected for a forbidden message, whatever the setting is.
+    RefusalDisconnects,
+    /// A delayed message whose publisher has lost the permission gets no dead letter.
+    DelayDropsForbidden,
+    /// The log cannot tell that a dead letter is retried a second time.
+    RetryWithoutToken,
+    /// A new dispatcher ignores what members have finished since the last window.
+    MoveForgetsFinished,
+    /// After a restore, a Packet Identifier is used without a release.
+    RestoreKeepsIdentifiers,
+    /// The harm leaves out the permissions that durable subscriptions lose.
+    RestrictionIsHarmless,
+    /// The harm leaves out the backlog of an integration without dead letters whose requests change.
+    DropIsHarmless,
+    /// Expired messages count as waiting.
+    CountIncludesExpired,
+    /// Retried dead letters do not count as waiting.
+    CountOmitsRetries,
+    /// The health takes a drained node for one that serves.
+    DrainedAsReserve,
 }
 
 impl Fault {
     /// All faults with their names.
-    pub const ALL: [(&str, Fault); 70] = [
+    pub const ALL: [(&str, Fault); 81] = [
         ("ack-before-sync", Fault::AckBeforeSync),
         ("never-sync", Fault::NeverSync),
         ("forget-cursor", Fault::ForgetCursor),
@@ -220,6 +242,17 @@ impl Fault {
         ("will-taken-for-late", Fault::WillTakenForLate),
         ("repeat-ignores-no-local", Fault::RepeatIgnoresNoLocal),
         ("floor-ignores-resumed", Fault::FloorIgnoresResumed),
+        ("share-drops-undelivered", Fault::ShareDropsUndelivered),
+        ("refusal-disconnects", Fault::RefusalDisconnects),
+        ("delay-drops-forbidden", Fault::DelayDropsForbidden),
+        ("retry-without-token", Fault::RetryWithoutToken),
+        ("move-forgets-finished", Fault::MoveForgetsFinished),
+        ("restore-keeps-identifiers", Fault::RestoreKeepsIdentifiers),
+        ("restriction-is-harmless", Fault::RestrictionIsHarmless),
+        ("drop-is-harmless", Fault::DropIsHarmless),
+        ("count-includes-expired", Fault::CountIncludesExpired),
+        ("count-omits-retries", Fault::CountOmitsRetries),
+        ("drained-as-reserve", Fault::DrainedAsReserve),
     ];
 
     /// The fault with this name.

@@ -24,6 +24,12 @@ pub enum Feature {
     AnyNodeNumber,
     /// The repeat behind a late will names the publisher of the value.
     AuthorOfRepeat,
+    /// Dead letters and their retries have a [`crate::message::LetterNote`].
+    LetterNotes,
+    /// The window of a shared subscription has the time of its last reset, so its next dispatcher can trust what members have finished.
+    ResetTimes,
+    /// A session names the password file of its listener.
+    PasswordFileOfSession,
 }
 
 impl Feature {
@@ -34,7 +40,7 @@ impl Feature {
             Self::LastServingMember => 5,
             Self::OffsetGaps => 16,
             Self::AnyNodeNumber => 17,
-            Self::AuthorOfRepeat => 19,
+            Self::AuthorOfRepeat | Self::LetterNotes | Self::ResetTimes | Self::PasswordFileOfSession => 19,
         }
     }
 
@@ -64,7 +70,7 @@ mod tests {
             5: LastServingMember;
             16: OffsetGaps;
             17: AnyNodeNumber;
-            19: AuthorOfRepeat;
+            19: AuthorOfRepeat LetterNotes ResetTimes PasswordFileOfSession;
         };
         for (feature, level) in pinned {
             assert_eq!(feature.level(), level, "{feature:?}");

@@ -9,6 +9,7 @@ pub mod error_chain;
 pub mod housekeeping;
 pub mod networks;
 pub mod offsets;
+pub mod message_end;
 pub mod refused_3x;
 pub mod strategy;
 pub mod threads;

@@ -8,9 +8,9 @@ use holdfast_codec::{Property, Qos, RawProperties};
 use holdfast_node_base::characters::is_disallowed;
 use holdfast_node_base::cluster_time::{date_of, stamp_of};
 use holdfast_node_base::logged_message::LoggedMessage;
-use holdfast_node_base::message::{Extension, ExtensionFields, Generation, Record};
+use holdfast_node_base::message::{Extension, ExtensionFields, Generation, LetterNote, Record};
 use holdfast_node_base::routing::{Partition, Routing};
-use holdfast_node_base::topic::{DEAD_LETTERS, SHARED_DEAD_LETTERS};
+use holdfast_node_base::topic::{DEAD_LETTERS, REFUSED_LETTERS, SHARED_DEAD_LETTERS};
 
 use crate::batch::MessageId;
 use crate::failure::Failure;
@@ -54,6 +54,8 @@ pub struct ShareFailure<'a> {
     pub member: &'a str,
     /// The kind of the failure, as one word.
     pub reason: &'a str,
+    /// Whether the letter goes to the bounded room, because no policy has asked for it.
+    pub is_bounded: bool,
 }
 
 impl DeadLetter {
@@ -65,6 +67,7 @@ impl DeadLetter {
         encode_for(
             &format!("{TOPIC_PREFIX}{name}"),
             Record { properties: &properties, publisher: 0, ..record },
+            None,
         )
     }
 
@@ -80,7 +83,8 @@ impl DeadLetter {
         let name = failure.subscription.split('/').nth(1).unwrap_or_default();
         let topic = format!("{SHARED_DEAD_LETTERS}{name}/{}", record.topic);
         let extension = record.extension.names();
-        encode_for(&topic, Record { properties: &properties, extension, ..record })
+        let note = failure.is_bounded.then_some(LetterNote::Bounded { sender: &[] });
+        encode_for(&topic, Record { properties: &properties, extension, ..record }, note)
     }
 
     /// Appends [`PROPERTIES`].
@@ -93,7 +97,7 @@ impl DeadLetter {
             record.qos.get().to_string(),
             record.retain.to_string(),
             date_of(message.stamp).to_string(),
-            failure.reason.chars().filter(|character| !is_disallowed(*character)).take(ERROR_MAX).collect(),
+            error_text(&failure.reason),
             failure.status.map(|status| status.to_string()).unwrap_or_default(),
             attempts.to_string(),
             time,
@@ -102,6 +106,16 @@ impl DeadLetter {
             Property::UserProperty(name, value).encode(properties);
         }
     }
+}
+
+/// The value of the property `error`.
+pub(crate) fn error_text(sentence: &str) -> String {
+    sentence.chars().filter(|character| !is_disallowed(*character)).take(ERROR_MAX).collect()
+}
+
+/// Whether the dead letters of a topic are messages that were refused at an entrance.
+pub(crate) fn is_refusal(topic: &str) -> bool {
+    topic.starts_with(RULE_TOPIC_PREFIX) || topic.starts_with(REFUSED_LETTERS)
 }
 
 /// The shared subscription of a dead letter, and the encoded record that gives it the message again. `None` for other records.
@@ -135,8 +149,8 @@ pub struct Description {
 
 /// `None`: the broker has not written this record.
 pub fn description(dead_letter: &Record<'_>) -> Option<Description> {
-    // The letter of a topic rule takes the place of a client's message, so it has the epoch of that connection.
-    let is_of_broker = dead_letter.epoch == 0 || dead_letter.topic.starts_with(RULE_TOPIC_PREFIX);
+    // The letter of a refusal takes the place of a client's message, so it has the epoch of that connection.
+    let is_of_broker = dead_letter.epoch == 0 || is_refusal(dead_letter.topic);
     let all = RawProperties::new(dead_letter.properties);
     let (_, [topic, .., error, _, attempts, _]) =
         split_properties::<{ PROPERTIES.len() }>(&all).filter(|_| is_of_broker)?;
@@ -168,31 +182,20 @@ pub(crate) fn split_properties<'a, const ADDED: usize>(
 
 /// The encoded record that makes the integration `name` send a dead letter again.
 pub fn encode_retry(name: &str, dead_letter: Record<'_>) -> Vec<u8> {
-    encode_for(&client_id(name), dead_letter)
+    encode_for(&client_id(name), dead_letter, None)
 }
 
 /// The encoded record that marks a dead letter as retried. It has the topic of the letter, so it follows it in its partition,
 /// and retention removes it later. No reader gets it.
-pub fn encode_retry_mark(dead_letter: &LoggedMessage) -> Vec<u8> {
-    encode_mark(dead_letter, &dead_letter.offset.to_be_bytes(), &[])
-}
-
-/// The same for a letter in a sealed partition. The mark is stored in an open one, so it names the partition too.
-pub fn encode_sealed_retry_mark(dead_letter: &LoggedMessage) -> Vec<u8> {
-    encode_mark(dead_letter, &sealed_letter_id(dead_letter.partition.get(), dead_letter.offset), &[])
+pub fn encode_retry_mark(dead_letter: &LoggedMessage, route: Routing) -> Vec<u8> {
+    encode_mark(dead_letter, route, &[])
 }
 
 /// The encoded record that marks a dead letter as discarded. It differs from the mark of a retry by a property.
 pub fn encode_discard_mark(dead_letter: &LoggedMessage, route: Routing) -> Vec<u8> {
-    let LoggedMessage { partition, offset, .. } = *dead_letter;
-    let id = if route.is_sealed(partition.get()) {
-        sealed_letter_id(partition.get(), offset)
-    } else {
-        offset.to_be_bytes().into()
-    };
     let mut properties = Vec::new();
     Property::UserProperty("discarded", "").encode(&mut properties);
-    encode_mark(dead_letter, &id, &properties)
+    encode_mark(dead_letter, route, &properties)
 }
 
 /// The time of the retry that a mark with this stamp stands for, or [`DISCARDED`].
@@ -212,7 +215,14 @@ pub fn marked_sealed_letter<'a>(record: &Record<'a>) -> Option<&'a [u8]> {
     is_mark.then_some(record.payload)
 }
 
-fn encode_mark(dead_letter: &LoggedMessage, payload: &[u8], properties: &[u8]) -> Vec<u8> {
+fn encode_mark(dead_letter: &LoggedMessage, route: Routing, properties: &[u8]) -> Vec<u8> {
+    let LoggedMessage { partition, offset, .. } = *dead_letter;
+    // The mark for a sealed partition is stored in an open one, so it names the partition too.
+    let payload = &if route.is_sealed(partition.get()) {
+        sealed_letter_id(partition.get(), offset)
+    } else {
+        offset.to_be_bytes().into()
+    };
     let mut bytes = Vec::new();
     // The letter of a republish integration has a token, for which the log would take the mark for its repeat.
     Record {
@@ -233,8 +243,9 @@ pub fn marked_offset(record: &Record<'_>) -> Option<u64> {
 }
 
 /// Encodes the content of a record as a message of the broker to another topic.
-fn encode_for(topic: &str, record: Record<'_>) -> Vec<u8> {
-    let (mut bytes, mut buffer, old) = (Vec::new(), Vec::new(), record.extension);
+fn encode_for(topic: &str, record: Record<'_>, note: Option<LetterNote<'_>>) -> Vec<u8> {
+    let (mut bytes, mut buffer, mut noted) = (Vec::new(), Vec::new(), Vec::new());
+    let old = record.extension;
     let names = ExtensionFields {
         owner: None,
         client_id: old.client_id(),
@@ -242,6 +253,7 @@ fn encode_for(topic: &str, record: Record<'_>) -> Vec<u8> {
         common_name: old.common_name(),
         copy: false,
     };
+    let names = names.encode(&mut buffer);
     let moved = Record {
         qos: Qos::AtLeastOnce,
         retain: false,
@@ -250,7 +262,7 @@ fn encode_for(topic: &str, record: Record<'_>) -> Vec<u8> {
         expiry: None,
         token: None,
         topic,
-        extension: names.encode(&mut buffer),
+        extension: note.map_or(names, |note| note.encode(names, &mut noted)),
         ..record
     };
     moved.encode(&mut bytes);

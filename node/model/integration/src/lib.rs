@@ -1,5 +1,6 @@
 //! Integrations: they send messages from the log to other systems.
 
+pub mod refusal_letter;
 pub mod topic_rules;
 pub mod assignment;
 pub mod status;

@@ -21,6 +21,8 @@ pub(super) struct Effects {
     pub(super) delivered: u64,
     pub(super) skipped: u64,
     pub(super) expired: u64,
+    /// Those of the target that have become dead letters.
+    pub(super) refused: u64,
 }
 
 /// A flight that ends without an acknowledgement of the target.

@@ -4,10 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_codec::{AckKind, Limits, Packet, PacketId, Qos, Side, Version, decode};
+use holdfast_node_base::message::Record;
 use holdfast_node_base::metrics::MessageResult;
 use holdfast_node_channel::{Event, FeedEvent, FeedRequest, OpenedFeed};
+use holdfast_node_ingress::new_record;
 use holdfast_node_integration::bridge::settings::BridgeSettings;
 use holdfast_node_integration::failure::Failure;
+use holdfast_node_integration::refusal_letter::Refusal;
 use tokio::task::JoinSet;
 
 use super::connection::{TargetLimits, unexpected};
@@ -176,7 +179,10 @@ impl<'a> Relay<'a> {
         while let Some(decoded) = self.decoder.next(&mut rest).map_err(invalid)? {
             match decoded {
                 Decoded::Discarded(qos, id, violation) => {
-                    self.incoming.skip(qos, id, Some(violation.to_string()), effects)
+                    let message = Record { qos, ..new_record("", &[]) };
+                    let refusal =
+                        Refusal { message, delay: None, error: &violation.to_string(), is_whole: false };
+                    self.incoming.refuse(id, refusal, effects)
                 }
                 Decoded::Packet(packet) => match &packet {
                     // The CONNECT has allowed no Topic Alias.
@@ -310,6 +316,7 @@ impl<'a> Relay<'a> {
             (MessageResult::Delivered, &mut effects.delivered),
             (MessageResult::Skipped, &mut effects.skipped),
             (MessageResult::Expired, &mut effects.expired),
+            (MessageResult::DeadLetter, &mut effects.refused),
         ];
         for (result, count) in counts.into_iter().filter(|(_, count)| **count > 0) {
             run.assignment.status.count(result, std::mem::take(count));

@@ -20,7 +20,7 @@ const END_PREDECESSORS: &str = "\
 
 type Parameter<'a> = (&'a (dyn ToSql + Sync), Type);
 
-/// The rows of one integration in these tables. Arrays have an item for each partition.
+/// The rows of one integration in these tables. Arrays have two items for each partition: first all offsets, then all stamps.
 #[derive(Clone, Copy)]
 pub(crate) struct PositionTables<'a> {
     pub(super) names: &'a TableNames,

@@ -21,8 +21,16 @@ impl Confirmed {
         Self(TargetSession { written: written.collect(), name, epoch, ..TargetSession::default() })
     }
 
+    /// The generation of each item of [`super::transaction::Claim::offsets`].
     pub(super) fn generations(&self) -> Vec<i64> {
-        self.0.written.iter().map(|range| range.generation.cast_signed()).collect()
+        let of_offsets = self.0.written.iter().map(|range| range.generation.cast_signed());
+        // These name their partitions, because a reshape moves them in the array.
+        let of_stamps = self
+            .0
+            .written
+            .iter()
+            .map(|range| !(range.generation << 12 | u64::from(range.partition)).cast_signed());
+        of_offsets.chain(of_stamps).collect()
     }
 
     /// The name of a message in the table of replays.
@@ -78,7 +86,7 @@ mod tests {
     fn a_seek_and_another_cluster_begin_a_generation() {
         let mut stored = written().0;
         stored.written.remove(1);
-        assert_eq!(Confirmed::resume(&stored, "a".to_owned(), 9, 3).generations(), [7, 9, 7]);
-        assert_eq!(Confirmed::resume(&stored, "b".to_owned(), 9, 3).generations(), [9, 9, 9]);
+        assert_eq!(Confirmed::resume(&stored, "a".to_owned(), 9, 3).generations()[..3], [7, 9, 7]);
+        assert_eq!(Confirmed::resume(&stored, "b".to_owned(), 9, 3).generations()[..3], [9, 9, 9]);
     }
 }

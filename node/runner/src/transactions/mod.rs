@@ -158,6 +158,7 @@ impl Relay<'_> {
             (self.run.now(), Vec::with_capacity(messages.len()), Vec::new());
         for FeedMessage { packet_id, expiry, message, is_retained, .. } in messages {
             let position = MessageId { partition: message.partition.get(), offset: message.offset };
+            let stamp = message.stamp;
             let expires_at = expiry.map(|seconds| now + Duration::from_secs(seconds.into()));
             let (message, condition_failure) = match feed::select(self.run, self.rights.as_ref(), message) {
                 Selected::Send(message) => (message, None),
@@ -172,6 +173,7 @@ impl Relay<'_> {
                 evidence: Evidence::Untried,
                 packet_id,
                 position,
+                stamp,
                 message,
                 is_retained,
                 expires_at,

@@ -36,6 +36,8 @@ pub(super) struct Queued {
     pub(super) packet_id: u16,
     /// Its position in the window. A dead letter that is sent again has another one than its message.
     pub(super) position: MessageId,
+    /// Group time at which it was stored there, ms.
+    pub(super) stamp: u64,
     pub(super) message: LoggedMessage,
     /// The publisher for which its refusal counts.
     pub(super) publisher: Option<u64>,
@@ -55,6 +57,15 @@ impl Queued {
             && (self.publisher.is_some() || failure.kind != FailureKind::Refused)
     }
 
+    /// Whether the database has passed it. A node that returns to a copy of its directory uses offsets again, with later stamps.
+    fn is_passed(&self, offsets: &[i64]) -> bool {
+        let (nexts, stamps) = offsets.split_at(offsets.len() / 2);
+        let at = usize::from(self.position.partition);
+        // Earlier releases store no stamp.
+        let is_older = |stamp: i64| stamp == 0 || self.stamp <= stamp.cast_unsigned();
+        nexts.get(at).is_some_and(|next| self.position.offset < next.cast_unsigned()) && is_older(stamps[at])
+    }
+
     /// Its name in the table of replays; `None`: its position tells whether the database has it.
     fn replay_id(&self, confirmed: &Confirmed) -> Option<String> {
         let id = MessageId { partition: self.message.partition.get(), offset: self.message.offset };
@@ -66,7 +77,8 @@ impl Queued {
 pub(super) struct Claim {
     pub(super) connection: DatabaseConnection,
     pub(super) table: Table,
-    /// The offsets in the database; empty if rows are written at least once.
+    /// As in the database: the next offset of each partition, and then the stamp of the message before each. Empty if rows are written
+    /// at least once.
     pub(super) offsets: Vec<i64>,
 }
 
@@ -119,13 +131,7 @@ impl<'a> RowWriter<'a> {
             Some(tables) => tables.begin(connection).await?,
             None => connection.begin("").await?,
         }
-        let is_stored = |queued: &Queued| {
-            !queued.is_retained
-                && claim
-                    .offsets
-                    .get(usize::from(queued.position.partition))
-                    .is_some_and(|next| queued.position.offset < next.cast_unsigned())
-        };
+        let is_stored = |queued: &Queued| !queued.is_retained && queued.is_passed(&claim.offsets);
         let mut wanted: Vec<usize> =
             (0..batch.len()).filter(|at| batch[*at].result.is_none() && !is_stored(&batch[*at])).collect();
         let replays: Vec<_> =
@@ -156,10 +162,13 @@ impl<'a> RowWriter<'a> {
             tables.add_replays(connection, &written).await?;
         }
         if let Some(tables) = self.target.positions() {
-            for Queued { position, .. } in batch[..prepared.count].iter().filter(|queued| !queued.is_retained)
-            {
-                let next = &mut prepared.offsets[usize::from(position.partition)];
-                *next = (position.offset.cast_signed() + 1).max(*next);
+            let partitions = prepared.offsets.len() / 2;
+            for queued in &batch[..prepared.count] {
+                if !queued.is_retained && !queued.is_passed(&prepared.offsets) {
+                    let at = usize::from(queued.position.partition);
+                    prepared.offsets[at] = queued.position.offset.cast_signed() + 1;
+                    prepared.offsets[partitions + at] = queued.stamp.cast_signed();
+                }
             }
             tables.advance(connection, &claim.offsets, &prepared.offsets).await?;
         }

@@ -22,7 +22,7 @@ use crate::live::{LiveOrder, Source};
 use crate::loaded::{Condition, Loaded, index_of};
 use crate::pages::Pages;
 use crate::read_ahead::{Purpose, ReadAhead, ReadAheads};
-use crate::reader::{BacklogReader, Merge, Stop};
+use crate::reader::{BacklogReader, Merge, Offered, Stop};
 use crate::scan::{NextEntry, Scan};
 
 /// Bytes of the loaded records of one reader. Beyond them the oldest no longer waits.
@@ -408,7 +408,7 @@ impl Backlog {
                     self.loaded.push(Key::of(&record, keeps_topics), run, run.source.start_of(bytes), offset);
                     loaded += 1;
                 }
-            } else if !reader.offer(&record, Origin::Log(LogRecord { position, entry })) {
+            } else if reader.offer(&record, Origin::Log(LogRecord { position, entry })) == Offered::Later {
                 refused = Some(offset);
                 break;
             }
@@ -432,7 +432,7 @@ impl Backlog {
                 return true;
             };
             let (record, origin) = self.loaded.reorder.get(ticket).expect("it waits").decode();
-            if !reader.offer(&record, origin) {
+            if reader.offer(&record, origin) == Offered::Later {
                 return false;
             }
             if let Some(position) = origin.position() {

@@ -22,7 +22,7 @@ pub use generations::first_waiting_partition;
 pub use holdfast_node_order::Unread;
 pub use live::{Arrival, LiveOrder, LiveRecord, Source};
 pub use read_ahead::ReadAhead;
-pub use reader::{BacklogReader, Merge, Stop};
+pub use reader::{BacklogReader, Merge, Offered, Stop};
 pub use scan::turn_records;
 
 /// Milliseconds for which a message waits for an earlier one. Group times have to agree as closely.

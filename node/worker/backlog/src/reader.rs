@@ -2,6 +2,7 @@
 
 use holdfast_log::Entry;
 use holdfast_node_base::message::{Awaits, Record, dependencies};
+use holdfast_node_base::message_end::MessageEnd;
 use holdfast_node_context::environment::Environment;
 use holdfast_node_order::Key;
 use holdfast_node_session::Lag;
@@ -68,8 +69,21 @@ pub trait BacklogReader {
     fn request_read(&mut self, at: usize);
     /// Whether a record may be for it.
     fn wants(&mut self, record: &Record<'_>) -> bool;
-    /// Gives it a record, which need not be for it. Returns false if it has no room.
-    fn offer(&mut self, record: &Record<'_>, origin: Origin<'_>) -> bool;
+    /// Gives it a record, which need not be for it.
+    fn offer(&mut self, record: &Record<'_>, origin: Origin<'_>) -> Offered;
+}
+
+/// What a reader has done with a record. Its position passes the record unless it has no room.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Offered {
+    /// It is not owed the record.
+    NotOwed,
+    /// It has no room.
+    Later,
+    /// The record is sent, or is among its unfinished messages.
+    Taken,
+    /// It is owed the record, and will not get it.
+    Ended(MessageEnd),
 }
 
 /// Reason why a reader gets no more now.

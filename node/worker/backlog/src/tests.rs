@@ -69,11 +69,11 @@ impl BacklogReader for Reader {
         true
     }
 
-    fn offer(&mut self, _: &Record<'_>, origin: Origin<'_>) -> bool {
-        let Some(room) = self.room.checked_sub(1) else { return false };
+    fn offer(&mut self, _: &Record<'_>, origin: Origin<'_>) -> crate::Offered {
+        let Some(room) = self.room.checked_sub(1) else { return crate::Offered::Later };
         self.room = room;
         self.received.push(origin.position().unwrap().offset);
-        true
+        crate::Offered::Taken
     }
 }
 

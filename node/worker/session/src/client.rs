@@ -27,6 +27,8 @@ pub struct SessionClient {
     pub(super) skips_repeats: bool,
     /// Whether it has set Request Problem Information to 0, so that acknowledgements get no Reason String.
     pub declines_reasons: bool,
+    /// Whether its ACL file forbids all subscriptions of its durable session, which keeps its position meanwhile.
+    pub is_forbidden: bool,
     /// Its rules. `None`: no access is configured, so it may do everything.
     access: Option<Box<SecurityContext>>,
     /// The mechanism by which it has authenticated and may do so again.
@@ -82,6 +84,7 @@ impl SessionClient {
             reads_copies: false,
             skips_repeats: false,
             declines_reasons: false,
+            is_forbidden: false,
             access,
             mechanism: None,
             limiter: None,

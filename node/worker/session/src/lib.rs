@@ -11,6 +11,7 @@ mod flight;
 mod lag;
 mod paths;
 mod newer_retained;
+mod lost_ids;
 mod window_commit;
 mod delivery_window;
 mod ack_pace;
@@ -44,6 +45,7 @@ pub use inbound::{Ack, Deferred, DeferredPublish, Inbound, Qos2Arrival, ReadyAck
 pub use integration::{Feed, IntegrationClient};
 pub use lag::Head;
 pub use lag::Lag;
+pub use lost_ids::LostIds;
 pub use newer_retained::NewerRetained;
 pub use open_requests::{OpenRequests, RestoringSession};
 pub use outbound::Outbound;
@@ -80,6 +82,8 @@ pub struct Session {
     pub inbound: Inbound,
     /// Messages to the client.
     pub outbound: Outbound,
+    /// The Packet Identifiers that a restore has lost.
+    pub lost_ids: LostIds,
     /// Topic aliases in both directions.
     pub aliases: TopicAliases,
 }

@@ -539,6 +539,7 @@ impl Outbound {
                 .collect(),
             reserved,
             replays_from,
+            has_lost_ids: false,
         }
     }
 }

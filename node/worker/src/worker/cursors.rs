@@ -223,6 +223,7 @@ fn window(conns: &mut Connections, delivery: &Delivery, key: ConnectionKey, own:
     read.dedup();
     let mut window =
         session.outbound.record(read.into_iter(), |partition| delivery.tails.next(partition), own);
+    window.has_lost_ids = session.lost_ids.remain();
     complete_window(delivery, session, key.slot, &mut window);
     if Fault::ForgetAhead.is_in(fault) {
         window.ahead.clear();

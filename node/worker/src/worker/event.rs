@@ -172,6 +172,7 @@ impl Worker {
     /// Lets publishes and their results continue, unless the new notice still pauses them.
     fn follow_pause(&mut self, pause: Arc<Qos0Pause>) {
         self.delivery.order.note_pause();
+        self.dispatcher.follow_closing(&pause.closing);
         self.publisher.deferring.extend(self.qos0.set_pause(pause));
         self.publisher.paused_results.take().for_each(|result| self.publishes_settled(result));
     }
@@ -572,8 +573,10 @@ impl Worker {
         self.waits.measure(&mut self.conns, &self.requests, &self.delivery, input);
         self.follow_bottlenecks();
         self.close_overdue_members();
+        self.delivery.members.recently_finished.get_mut().forget_old(self.now.monotonic);
         self.delivery.members.trials.connections().for_each(|key| self.conns.schedule_catch_up(key.slot));
         check_holds(&mut self.delivery, &mut self.conns);
+        delivery::forbidden::check_forbidden(&mut self.conns, &mut self.delivery);
         self.delivery.order.tick(self.now.monotonic);
         self.release_ordered();
         delivery::backlogs::check(&mut self.conns, &mut self.delivery);

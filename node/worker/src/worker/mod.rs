@@ -225,7 +225,7 @@ impl Worker {
             self.finish_work();
         }
         self.delivery.subscriptions.send_filter_changes(&mut self.conns.env);
-        if !self.delivery.order.holds_up_pause() {
+        if !self.delivery.order.holds_up_pause() && !self.dispatcher.is_closing() {
             self.qos0.confirm_pause(&mut self.conns.env);
         }
         self.delivery.events.work = 0;

@@ -28,6 +28,7 @@ impl Connections {
             requests: Default::default(),
             inbound: Inbound::default(),
             outbound: Outbound::clean(10),
+            lost_ids: holdfast_node_session::LostIds::default(),
             aliases: TopicAliases::default(),
         };
         self.open(key, session);

@@ -6,7 +6,6 @@ use std::time::Duration;
 use holdfast_chaos_checkers::history::{EventKind, History, Message};
 
 use crate::sim::features::{may_delay, message_expiry};
-use crate::sim::known_findings::{Finding, KnownFinding};
 use crate::sim::ledger::{Arrival, Ledger};
 
 /// A round that has just ended.
@@ -75,7 +74,7 @@ impl Round<'_> {
     }
 
     /// The messages that have reached a receiver more often than they were published or retried.
-    pub(super) fn find_repeats(&self) -> Vec<Finding> {
+    pub(super) fn find_repeats(&self) -> Vec<String> {
         let mut counts: BTreeMap<(&str, Message), u64> = BTreeMap::new();
         for arrival in self.arrivals() {
             if let Some(message) = arrival.message {
@@ -84,16 +83,9 @@ impl Round<'_> {
         }
         let judge = |((receiver, message), count): ((&str, Message), u64)| {
             let letters = self.ledger.job(receiver, message).map_or(0, |job| job.dead_letters);
-            let mut retries = self.ledger.retried_at_once.iter();
-            let is_raced =
-                retries.any(|(share, at)| share == receiver && *at >= self.began) && count <= 2 * letters;
-            (count > letters.max(1)).then(|| Finding {
-                witness: format!(
-                    "{} reached {receiver} {count} times without a fault",
-                    self.history.describe(message)
-                ),
-                kind: is_raced.then_some(KnownFinding::RetryAtTwoNodesRepeats),
-            })
+            let described = self.history.describe(message);
+            (count > letters.max(1))
+                .then(|| format!("{described} reached {receiver} {count} times without a fault"))
         };
         counts.into_iter().filter_map(judge).collect()
     }

@@ -55,7 +55,7 @@ fn run_round(world: &mut World, features: &Features, actions: &mut Actions) {
     let began = world.recorder.at();
     publish_for(world, TRAFFIC_MICROS);
     for share in &actions.shares {
-        if features.has(Feature::Policies) && actions.seed.below(4) > 0 {
+        if features.has(Feature::Shares) && actions.seed.below(4) > 0 {
             retries::retry(world, share, &mut actions.seed, &mut actions.commands);
         }
     }

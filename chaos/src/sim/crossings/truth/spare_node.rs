@@ -8,7 +8,6 @@ use serde_json::{Value, json};
 use crate::sim::crossings::actions::Actions;
 use crate::sim::crossings::commands::Command;
 use crate::sim::crossings::questions::{get, publish_for, run_until, serving_hosts, wait};
-use crate::sim::known_findings::Finding;
 use crate::sim::operator::find_misplaced;
 use crate::sim::several_nodes::wait_until_quiet;
 use crate::sim::world::World;
@@ -40,7 +39,7 @@ pub(super) fn run(world: &mut World, actions: &mut Actions) {
                 "the health said {promise}, but not without node {}; drained: {numbers:?}",
                 victim + 1
             );
-            world.recorder.ledger.untruths.push(Finding::unknown(witness));
+            world.recorder.ledger.untruths.push(witness);
         }
     }
     for host in drained {

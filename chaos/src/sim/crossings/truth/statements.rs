@@ -11,7 +11,6 @@ use crate::sim::consumer::INTEGRATION;
 use crate::sim::crossings::commands::{Command, encoded};
 use crate::sim::crossings::questions::{get, respond};
 use crate::sim::crossings::{giving_up, integration};
-use crate::sim::known_findings::Finding;
 use crate::sim::world::World;
 
 /// The topics that a trace may be about. No rule concerns them.
@@ -92,7 +91,7 @@ impl Statement {
         }
     }
 
-    pub(super) fn judge(&self, round: &Round<'_>) -> Option<Finding> {
+    pub(super) fn judge(&self, round: &Round<'_>) -> Option<String> {
         match &self.claim {
             Claim::Waiting(count) => self.judge_count(round, "`waiting`", *count),
             Claim::Harm(count) => self.judge_count(round, "the harm", *count),
@@ -100,7 +99,7 @@ impl Statement {
         }
     }
 
-    fn judge_count(&self, round: &Round<'_>, what: &str, stated: u64) -> Option<Finding> {
+    fn judge_count(&self, round: &Round<'_>, what: &str, stated: u64) -> Option<String> {
         let backlog = || round.backlog_of(&self.receiver);
         let arrived = backlog().count();
         let messages = backlog().filter_map(|arrival| arrival.message);
@@ -110,10 +109,10 @@ impl Statement {
             "{what} of {} was {stated}, and {arrived} arrived; {retried} of them are retries, and {expired} others expired",
             self.receiver
         );
-        (stated != arrived as u64).then(|| Finding::unknown(witness))
+        (stated != arrived as u64).then_some(witness)
     }
 
-    fn judge_trace(&self, round: &Round<'_>, message: Message, sentence: &str) -> Option<Finding> {
+    fn judge_trace(&self, round: &Round<'_>, message: Message, sentence: &str) -> Option<String> {
         let has_arrived = round.backlog_of(&self.receiver).any(|arrival| arrival.message == Some(message));
         let is_said_to_wait =
             sentence.starts_with("The message waits") || sentence.starts_with("No member of");
@@ -121,6 +120,6 @@ impl Statement {
         let outcome = if has_arrived { "arrived" } else { "never arrived" };
         let described = round.history.describe(message);
         let witness = format!("{described} {outcome} at {}, after the trace \"{sentence}\"", self.receiver);
-        (!is_true).then(|| Finding::unknown(witness))
+        (!is_true).then_some(witness)
     }
 }

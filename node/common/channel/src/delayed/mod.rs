@@ -7,5 +7,5 @@ mod sender;
 
 pub use list::{DelayKeys, DelayedList, ListDelayed, ListedMessage};
 pub use release::{DueBatch, due_rows, set_gauges};
-pub use sender::{Credentials, DelayedSender, Permissions};
+pub use sender::{Credentials, CurrentAccess, DelayedSender, Permissions};
 pub use stored::locate;

@@ -1,18 +1,21 @@
-//! What the leader of a partition does with the messages that are due: each becomes a record that publishes or discards it.
+//! What the leader of a partition does with the messages that are due: each becomes a record that publishes it, discards it or is its
+//! dead letter.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use holdfast_node_access::CredentialId;
-use holdfast_node_base::message::{Extension, ExtensionFields, Record};
+use holdfast_node_base::fault::Fault;
+use holdfast_node_base::feature::Feature;
+use holdfast_node_base::message::{Extension, ExtensionFields, LetterNote, Record};
 use holdfast_node_base::metrics::delayed::{count_finished, set_waiting};
 use holdfast_node_base::metrics::{Dropped, Limited};
 use holdfast_node_base::routing::Partition;
 use holdfast_node_ingress::{Admitted, AdmittedRecords, check_due};
-use holdfast_node_state::access::AccessTable;
+use holdfast_node_integration::refusal_letter::{Refusal, RefusalLetter};
+use holdfast_node_state::access::{AccessKind, AccessTable};
 use holdfast_node_state::partition::PartitionState;
 use holdfast_node_state::partition::delayed::{DelayKey, DelayedIndex};
-use prost::Message;
 
 use super::sender::{Credentials, CurrentAccess, DelayedSender};
 use super::stored::{StoredMessage, locate};
@@ -23,6 +26,7 @@ use crate::shared_state::SharedState;
 const TICK_MESSAGES_MAX: usize = 4_096;
 /// Their bytes, beside the last message of each partition.
 const TICK_BYTES_MAX: u64 = 4 << 20;
+const FORBIDDEN: &str = "it may no longer publish to the topic";
 
 /// The first rows that are due at the group time `now`, in one of `due_partitions` that share the limits of a tick.
 pub fn due_rows(
@@ -67,7 +71,8 @@ impl DueBatch {
         let mut senders = BTreeMap::new();
         for StoredMessage { header, .. } in rows.iter().filter_map(StoredMessage::decode) {
             if !senders.contains_key(&header.sender) {
-                senders.extend(DelayedSender::decode(&*header.sender).map(|sender| (header.sender, sender)));
+                senders
+                    .extend(DelayedSender::from_bytes(&header.sender).map(|sender| (header.sender, sender)));
             }
         }
         Self { rows, senders }
@@ -88,7 +93,10 @@ impl DueBatch {
         now: u64,
         date: u64,
     ) -> AdmittedRecords {
-        let access = CurrentAccess { policy: shared.policy(), credentials, rows, date };
+        let has_token = &|id: &str| rows.get(AccessKind::Token, id).is_some();
+        let access = CurrentAccess { policy: shared.policy(), credentials, has_token, date };
+        let keeps_letters =
+            shared.allows(Feature::LetterNotes) && !Fault::DelayDropsForbidden.is_in(shared.fault);
         let senders: BTreeMap<_, _> =
             self.senders.iter().map(|(stored, sender)| (stored, (sender, sender.context(&access)))).collect();
         let mut records = AdmittedRecords::default();
@@ -103,8 +111,15 @@ impl DueBatch {
                     ..message.record
                 };
                 let cause = match context.as_ref().map(|context| check_due(context.as_ref(), record)) {
+                    // An operator has removed or blocked the publisher, and so has given its messages up.
                     Err(cause) => cause,
-                    Ok(Err(_)) => "it may no longer publish to the topic",
+                    Ok(Err(_)) if keeps_letters => {
+                        message.push_letter(record, sender, shared, date, &mut records);
+                        Dropped::NotAuthorized.add(1);
+                        count_finished("forbidden", 1);
+                        continue;
+                    }
+                    Ok(Err(_)) => FORBIDDEN,
                     Ok(Ok(checked)) => {
                         let header = message.publishing_record(sender, shared, partition, &mut block);
                         // A rule may be newer than the message, and subscribers trust the names in what is published now.
@@ -126,6 +141,31 @@ impl DueBatch {
 }
 
 impl<'a> StoredMessage<'a> {
+    /// Adds the dead letter that ends the wait of a forbidden message.
+    fn push_letter(
+        &self,
+        message: Record<'_>,
+        sender: &DelayedSender,
+        shared: &SharedState,
+        date: u64,
+        records: &mut AdmittedRecords,
+    ) {
+        let route = shared.route;
+        let source = shared.dead_letters.get().source_of_sender(sender.name());
+        // One record is both, so a last level puts the letter into the partition of the message.
+        let partition = route.partition(message.topic);
+        let mut topics = (0_u64..).map(|level| format!("{source}/{level}"));
+        let topic =
+            topics.find(|topic| route.partition(topic) == partition).expect("each partition has a slot");
+        let slot = route.topic_slot(&topic);
+        let error = &format!("the delayed message was due, and {FORBIDDEN}");
+        let mut letter =
+            RefusalLetter::new(topic, Refusal { message, delay: None, error, is_whole: true }, date);
+        let note = LetterNote::Bounded { sender: &self.header.sender };
+        let record = letter.record(message, sender.names(), Some(note));
+        records.push(Admitted::of_broker(Record { slot, epoch: 0, token: Some(self.key.token()), ..record }));
+    }
+
     fn publishing_record(
         &self,
         sender: &DelayedSender,

@@ -1,4 +1,4 @@
-//! The publisher of a delayed message, which is stored with it, so that its permission can be checked again when it is due.
+//! The publisher of a delayed or refused message. It is stored with it, so that its permission can be checked again later.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -10,7 +10,6 @@ use holdfast_node_access::{
     SecurityContext, StoredRole, Subject, SubjectUser,
 };
 use holdfast_node_integration::topic_rules::Sender;
-use holdfast_node_state::access::{AccessKind, AccessTable};
 use prost::Message;
 
 /// Credentials by the names of their rows.
@@ -122,14 +121,16 @@ impl Permissions {
     }
 }
 
-/// Access control at the time at which a message is due.
-pub(super) struct CurrentAccess<'a> {
-    pub(super) policy: Option<Arc<Policy>>,
-    pub(super) credentials: &'a Credentials,
-    /// The rows of the meta group.
-    pub(super) rows: &'a AccessTable,
+/// Access control at the time at which a message is due, or is retried.
+pub struct CurrentAccess<'a> {
+    /// `None`: no access is configured.
+    pub policy: Option<Arc<Policy>>,
+    /// Those of the senders.
+    pub credentials: &'a Credentials,
+    /// Whether the API token with an id exists.
+    pub has_token: &'a dyn Fn(&str) -> bool,
     /// Milliseconds since 1970.
-    pub(super) date: u64,
+    pub date: u64,
 }
 
 impl DelayedSender {
@@ -138,7 +139,18 @@ impl DelayedSender {
         self.encode_to_vec()
     }
 
-    pub(super) fn names(&self) -> Sender<'_> {
+    /// `None`: the bytes are not that form.
+    pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        Self::decode(bytes).ok()
+    }
+
+    /// The name of the source of its dead letters.
+    pub fn name(&self) -> &str {
+        self.user.as_deref().or(self.client_id.as_deref()).unwrap_or_default()
+    }
+
+    /// Its names for the topic rules.
+    pub fn names(&self) -> Sender<'_> {
         Sender {
             client_id: self.client_id.as_deref(),
             user: self.user.as_deref(),
@@ -146,7 +158,8 @@ impl DelayedSender {
         }
     }
 
-    pub(super) fn credential(&self) -> Option<CredentialId> {
+    /// The stored credential by which it has authenticated.
+    pub fn credential(&self) -> Option<CredentialId> {
         CredentialId::from_subject(&self.permissions.as_ref()?.subject).map(|(id, _)| id)
     }
 
@@ -154,12 +167,12 @@ impl DelayedSender {
         self.address.as_ref()?.parse().ok()
     }
 
-    /// The rules that apply to it now; `None`: it may publish everything. An error says why it may publish nothing.
-    pub(super) fn context(
-        &self,
-        access: &CurrentAccess<'_>,
-    ) -> Result<Option<SecurityContext>, &'static str> {
-        if self.token_id.as_ref().is_some_and(|id| access.rows.get(AccessKind::Token, id).is_none()) {
+    /// The rules that apply to it now; `None`: it may publish everything.
+    ///
+    /// # Errors
+    /// Why it may publish nothing.
+    pub fn context(&self, access: &CurrentAccess<'_>) -> Result<Option<SecurityContext>, &'static str> {
+        if self.token_id.as_ref().is_some_and(|id| !(access.has_token)(id)) {
             return Err("its token was removed");
         }
         let (Some(permissions), Some(policy)) = (&self.permissions, &access.policy) else { return Ok(None) };

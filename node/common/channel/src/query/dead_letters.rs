@@ -26,4 +26,7 @@ pub struct OwedOffsets {
     /// The start of its log. A letter before it that is not owed counts as deleted, also if a bundle still has it.
     #[prost(uint64, tag = "2")]
     pub log_start: u64,
+    /// No letter below this offset can be retried any more. 0: the leader is of an earlier release.
+    #[prost(uint64, tag = "3")]
+    pub lowest_open: u64,
 }

@@ -5,7 +5,7 @@
 //! leader -- Pause --> all     workers defer new messages
 //! leader <- Paused -- all     behind their last batches: the leader has routed all messages
 //! leader -- Pause --> all     behind the routed batches
-//! leader <- Paused -- all     the workers have got all messages: the transfer begins
+//! leader <- Paused -- all     the workers have got all messages, and the dispatchers have committed: the transfer begins
 //! successor -- Resume --> all
 //! ```
 //!

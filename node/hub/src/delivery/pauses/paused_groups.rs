@@ -30,6 +30,8 @@ struct Pause {
     /// Term of the leader that has asked for it.
     term: u64,
     until: Duration,
+    /// Whether the leader has asked again, so that all its QoS 0 has reached the dispatchers.
+    is_repeated: bool,
     filters: DispatcherFilters,
 }
 
@@ -103,11 +105,13 @@ impl PausedGroups {
         now: Duration,
     ) {
         for (group, term) in terms {
-            if self.pauses.get(&group).is_none_or(|pause| pause.term < term) {
-                let pause = Pause { term, until: now + PAUSE_MAX, filters: DispatcherFilters::Unasked };
-                self.pauses.insert(group, pause);
-                self.notices.request();
+            if let Some(pause) = self.pauses.get_mut(&group).filter(|pause| pause.term >= term) {
+                pause.is_repeated |= pause.term == term;
+                continue;
             }
+            let filters = DispatcherFilters::Unasked;
+            self.pauses.insert(group, Pause { term, until: now + PAUSE_MAX, is_repeated: false, filters });
+            self.notices.request();
         }
         self.unanswered.insert(from, Unanswered { number, notice: None });
     }
@@ -171,7 +175,12 @@ impl PausedGroups {
             return None;
         }
         self.notices.sent += 1;
-        Some(Arc::new(Qos0Pause { number: self.notices.sent, partitions: self.partitions(route).collect() }))
+        let closing = self.pauses.iter().filter(|(_, pause)| pause.is_repeated);
+        Some(Arc::new(Qos0Pause {
+            number: self.notices.sent,
+            partitions: self.partitions(route).collect(),
+            closing: closing.map(|(group, pause)| (*group, pause.term)).collect(),
+        }))
     }
 
     /// Answers the requests whose notices are confirmed. `send` returns `false` if there is no room; the answer is then sent later.

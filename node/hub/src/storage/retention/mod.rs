@@ -314,7 +314,9 @@ fn update_figures(groups: &mut Groups, partition: Partition, hard_bytes: u64) {
     }
     report.log_bytes = groups.engine.status(partition.group()).map_or(0, |status| status.log_bytes);
     report.kept_messages = bundles.ranges_from(0).map(|range| range.messages).sum();
-    report.counted_below = groups.leaders.shared().cleaned[partition.index()].counted_below();
+    let cleaned = &groups.leaders.shared().cleaned[partition.index()];
+    report.counted_below = cleaned.counted_below();
+    report.history_start = cleaned.history_start();
     let letters = groups.machines.partitions[partition.index()].dead_letters.counts();
     report.dead_letters = letters.map(|(source, count)| (source.to_owned(), count)).collect();
 }
@@ -333,6 +335,7 @@ fn propose_log_starts(hub: &mut Hub, is_chosen: impl Fn(Partition) -> bool) {
             continue;
         }
         let targets = view.targets(partition, led.room);
+        groups.leaders.shared().cleaned[partition.index()].history_ended(targets.soft.max(targets.first));
         let floors = with_dead_letters(led.floor.floors(groups.route.session_groups()), partition, groups);
         let index = groups.bundles(partition);
         let searched = workers.kafka.is_some().then_some(partition);

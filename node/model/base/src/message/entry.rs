@@ -22,7 +22,7 @@ impl EntryFlags {
     /// The entry may move older tokens to rows of their own. From feature level 17 on.
     pub const TOKEN_ROWS: Self = Self(4);
     // Entries of 0.6.0 may have the flag 8, which means nothing any more.
-    /// A record has a [`super::WillMark`]. Only proposals have this flag.
+    /// A record has a [`super::WillMark`], or is the retry of a retained message. Only proposals have this flag.
     pub const MARKED_WILLS: Self = Self(16);
     /// Its dead letters are owed, and get rows. From feature level 18 on.
     pub const OWED_LETTERS: Self = Self(32);

@@ -23,6 +23,7 @@ mod excerpt;
 mod packed;
 mod entry;
 mod will_note;
+mod letter_note;
 mod extension;
 mod order;
 
@@ -36,6 +37,7 @@ pub use entry::{EntryFlags, Records, append_dependencies, assemble, dependencies
 pub use excerpt::Excerpt;
 pub use extension::{Extension, ExtensionFields};
 pub use generation::Generation;
+pub use letter_note::{LetterNote, LetterTime};
 pub use order::{Awaits, Dependencies, Dependency, Order, Path, PathMasks, PathPoint, Via};
 pub use packed::{ENTRY_BYTES_MAX, PackedRecords};
 pub use will_note::{WillMark, WillNote, WillTag};
@@ -47,7 +49,10 @@ const PROPERTIES: u8 = 0b0010_0000;
 const ORDER: u8 = 0b0100_0000;
 const EXTENSION: u8 = 0b1000_0000;
 
-/// Identifies a QoS 2 publish or a will, so that its partition stores it only once.
+/// The top bits of the incarnations of retries. The number of a partition follows, and no session group has such a number.
+const RETRIES: u64 = 0x6;
+
+/// Identifies a QoS 2 publish, a will or a retry, so that its partition stores it only once.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Token {
     /// Incarnation of the session or outbox that assigned the token. It is never used again.
@@ -59,6 +64,21 @@ pub struct Token {
 }
 
 impl Token {
+    /// The token of the first retry of the dead letter at an offset. No letter below `lowest_open` can be retried any more.
+    pub fn of_retry(partition: u16, offset: u64, lowest_open: u64) -> Self {
+        Self { incarnation: (RETRIES << 12 | u64::from(partition)) << 48, token: offset, lowest_open }
+    }
+
+    fn is_of_retry(self) -> bool {
+        self.incarnation >> 60 == RETRIES
+    }
+
+    /// The partition of the dead letter that it retries, or of the message that it republishes.
+    pub fn source_partition(self) -> Option<u16> {
+        let of_retry = self.is_of_retry().then_some((self.incarnation >> 48 & 0xfff) as u16);
+        of_retry.or_else(|| Generation::source_partition(self))
+    }
+
     /// Incarnation and token. They are the same in each repetition of a message.
     pub fn identity(self) -> (u64, u64) {
         (self.incarnation, self.token)
@@ -169,16 +189,31 @@ impl<'a> Record<'a> {
         crate::topic::dead_letter_source(self.topic).filter(|_| !self.is_copy())
     }
 
+    /// Whether it is a dead letter that any client can cause.
+    pub fn is_bounded_letter(&self) -> bool {
+        matches!(LetterNote::of(self), Some(LetterNote::Bounded { .. }))
+    }
+
+    /// The place in time that it takes as a retained value, if a retry has published it.
+    #[inline]
+    pub fn retried_at(&self) -> Option<LetterTime> {
+        if let LetterNote::Retry(time) = LetterNote::of(self)? { Some(time) } else { None }
+    }
+
     /// Flags that an entry with this record needs.
     pub fn entry_flags(&self) -> EntryFlags {
-        if self.retain && matches!(WillNote::of(self), Some(WillNote::Due(_))) {
-            return EntryFlags::STATEFUL.or(EntryFlags::MARKED_WILLS);
+        let may_be_late = self.retain
+            && (matches!(WillNote::of(self), Some(WillNote::Due(_))) || self.retried_at().is_some());
+        let mut flags = if may_be_late { EntryFlags::MARKED_WILLS } else { EntryFlags::default() };
+        // Dead letters are retried in any order, so their tokens stay for long.
+        if self.token.is_some_and(Token::is_of_retry) {
+            flags = flags.or(EntryFlags::TOKEN_ROWS);
         }
         let stateful = self.retain
             || self.token.is_some()
             || self.extension.delay_header().is_some()
             || self.dead_letter_source().is_some();
-        if stateful { EntryFlags::STATEFUL } else { EntryFlags::default() }
+        if stateful { flags.or(EntryFlags::STATEFUL) } else { flags }
     }
 
     /// Appends the record to `out`.

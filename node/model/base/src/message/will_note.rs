@@ -71,7 +71,7 @@ impl WillNote {
                 Some(Self::Repeat { author: author.first_chunk().copied().map(u64::from_le_bytes) })
             }
             [first, second] => Some(Self::Birth(WillTag([first, second]))),
-            [first, second, ref times @ ..] => {
+            [first, second, ref times @ ..] if record.retain && times.len() == 2 * size_of::<u64>() => {
                 let lost_at = u64::from_le_bytes(*times.first_chunk()?);
                 let heard_at = u64::from_le_bytes(*times.last_chunk()?);
                 Some(Self::Due(WillMark { tag: WillTag([first, second]), heard_at, lost_at }))

@@ -24,7 +24,9 @@ mod sharded;
 pub use filter::{is_filter, is_same, is_wildcard, matches_filter};
 pub use range::FilterRange;
 pub use relation::{covers, overlaps};
-pub use reserved::{DEAD_LETTERS, SHARED_DEAD_LETTERS, dead_letter_source, expand_queue, is_reserved};
+pub use reserved::{
+    DEAD_LETTERS, REFUSED_LETTERS, SHARED_DEAD_LETTERS, dead_letter_source, expand_queue, is_reserved,
+};
 pub use routing_rules::{RoutingRuleError, RoutingRules};
 pub use sharded::ShardedTable;
 pub use trie::Trie;

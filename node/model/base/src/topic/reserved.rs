@@ -17,6 +17,8 @@ const RESERVED_LEVELS: [&str; 10] = [
 
 /// Start of the topics of dead letters, except those of shared subscriptions. The name of their source follows.
 pub const DEAD_LETTERS: &str = "$dead_letter/";
+/// Start of the topics of those messages that an entrance has refused. The name of their sender follows.
+pub const REFUSED_LETTERS: &str = "$dead_letter/refused:";
 /// Start of the topics of dead letters of shared subscriptions. The Share Name and the original topic follow.
 pub const SHARED_DEAD_LETTERS: &str = "$dead_letter_shared/";
 

@@ -2,7 +2,6 @@
 //!
 //! The admission of a new message ends with [`RuleApplier::apply`].
 
-mod dead_letter;
 mod cell;
 mod applier;
 mod rule_set;
@@ -16,7 +15,6 @@ mod tests;
 
 pub use applier::{RuleApplier, RuleRefusal};
 pub use cell::TopicRuleCell;
-pub use dead_letter::{RefusedMessage, RuleLetter, dead_letter_topic};
 pub use properties::{AddedProperty, Sender};
 pub use requirement::MESSAGE_WORK_MAX;
 pub use rule::{Refusals, RuleDeadLetter, TopicRuleDocument};

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use holdfast_node_base::message::Record;
+use holdfast_node_base::message::{LetterNote, Record};
 use prost::Message;
 
 use super::bundles::BundleIndex;
@@ -36,6 +36,16 @@ pub struct LetterCount {
     /// The room that they take.
     #[prost(uint64, tag = "2")]
     pub bytes: u64,
+    /// The part of that which letters take that any client can cause. From feature level 19 on.
+    #[prost(uint64, tag = "3")]
+    pub bounded_bytes: u64,
+}
+
+impl LetterCount {
+    /// The room of the other letters.
+    pub fn unbounded_bytes(self) -> u64 {
+        self.bytes - self.bounded_bytes
+    }
 }
 
 #[derive(Message)]
@@ -44,12 +54,16 @@ struct LetterRow {
     source: String,
     #[prost(uint64, tag = "2")]
     bytes: u64,
+    #[prost(bool, tag = "3")]
+    is_bounded: bool,
 }
 
 #[derive(Debug)]
 struct OwedLetter {
     source: Arc<str>,
     bytes: u64,
+    /// Its bytes if any client can cause it, and otherwise 0.
+    bounded_bytes: u64,
 }
 
 /// The index.
@@ -75,11 +89,34 @@ impl OwedLetters {
         self.counts.iter().map(|(source, count)| (&**source, *count))
     }
 
+    /// The oldest bounded letters, without which each source has at most the bounded bytes that `bytes_max` gives for its present ones.
+    pub fn surplus(&self, bytes_max: impl Fn(&str, u64) -> u64) -> Vec<u64> {
+        let excess = |(source, count): (_, LetterCount)| {
+            (source, count.bounded_bytes.saturating_sub(bytes_max(source, count.bounded_bytes)))
+        };
+        let mut excesses: BTreeMap<&str, u64> = self.counts().map(excess).collect();
+        let mut offsets = Vec::new();
+        for (offset, letter) in self.by_offset.iter().filter(|(_, letter)| letter.bounded_bytes > 0) {
+            if let Some(excess) = excesses.get_mut(&*letter.source).filter(|excess| **excess > 0) {
+                *excess = excess.saturating_sub(letter.bounded_bytes);
+                offsets.push(*offset);
+            }
+        }
+        offsets
+    }
+
     /// Adds a record, if it is a dead letter.
     pub(super) fn store(&mut self, offset: u64, record: &Record<'_>, changes: &mut Changes) {
         let Some(source) = record.dead_letter_source() else { return };
-        let bytes = (record.topic.len() + record.properties.len() + record.payload.len()) as u64;
-        let row = LetterRow { source: source.to_owned(), bytes: bytes.max(LETTER_BYTES_MIN) };
+        let sender =
+            if let Some(LetterNote::Bounded { sender }) = LetterNote::of(record) { sender } else { &[] };
+        let bytes =
+            (record.topic.len() + record.properties.len() + record.payload.len() + sender.len()) as u64;
+        let row = LetterRow {
+            source: source.to_owned(),
+            bytes: bytes.max(LETTER_BYTES_MIN),
+            is_bounded: record.is_bounded_letter(),
+        };
         changes.put(key(offset), &row);
         self.insert(offset, row);
     }
@@ -111,20 +148,25 @@ impl OwedLetters {
         Some(())
     }
 
-    fn insert(&mut self, offset: u64, LetterRow { source, bytes }: LetterRow) {
+    fn insert(&mut self, offset: u64, LetterRow { source, bytes, is_bounded }: LetterRow) {
+        let bounded_bytes = if is_bounded { bytes } else { 0 };
         let entry = self.counts.entry(source.into());
-        self.by_offset.insert(offset, OwedLetter { source: Arc::clone(entry.key()), bytes });
+        self.by_offset.insert(offset, OwedLetter { source: Arc::clone(entry.key()), bytes, bounded_bytes });
         let count = entry.or_default();
         count.letters += 1;
         count.bytes += bytes;
+        count.bounded_bytes += bounded_bytes;
     }
 
     fn remove(&mut self, offset: u64, changes: &mut Changes) {
-        let Some(OwedLetter { source, bytes }) = self.by_offset.remove(&offset) else { return };
+        let Some(OwedLetter { source, bytes, bounded_bytes }) = self.by_offset.remove(&offset) else {
+            return;
+        };
         changes.delete(key(offset));
         let count = self.counts.get_mut(&source).expect("each letter is counted");
         count.letters -= 1;
         count.bytes -= bytes;
+        count.bounded_bytes -= bounded_bytes;
         if count.letters == 0 {
             self.counts.remove(&source);
         }
@@ -160,11 +202,33 @@ mod tests {
         );
         index.log_cut(1, &BundleIndex::default(), &mut changes);
         assert_eq!(Vec::from_iter(index.iter()), [(4, "$dead_letter_shared/a"), (5, "$dead_letter/a")]);
-        assert_eq!(index.counts().next(), Some(("$dead_letter/a", LetterCount { letters: 1, bytes: 2_014 })));
+        assert_eq!(
+            index.counts().next(),
+            Some(("$dead_letter/a", LetterCount { letters: 1, bytes: 2_014, bounded_bytes: 0 }))
+        );
         let mut loaded = OwedLetters::default();
         for (key, value) in BTreeMap::from_iter(changes.rows) {
             value.inspect(|value| loaded.load(&key[1..], value).unwrap());
         }
         assert!(loaded.iter().eq(index.iter()) && loaded.counts().eq(index.counts()));
+    }
+
+    #[test]
+    fn the_surplus_has_only_the_oldest_bounded_letters_of_a_source() {
+        let (mut index, mut block) = (OwedLetters::default(), Vec::new());
+        let note = LetterNote::Bounded { sender: &[] }.encode(Default::default(), &mut block);
+        for (offset, (name, is_bounded)) in
+            (0..).zip([("a", false), ("b", true), ("a", true), ("a", true), ("a", true)])
+        {
+            let topic = format!("$dead_letter_shared/{name}/t");
+            let extension = if is_bounded { note } else { Default::default() };
+            index.store(
+                offset,
+                &Record { extension, ..Record::sample(&topic, b"x") },
+                &mut Changes::default(),
+            );
+        }
+        assert_eq!(index.surplus(|_, _| LETTER_BYTES_MIN + 1), [2, 3]);
+        assert_eq!(index.surplus(|_, _| 0), [1, 2, 3, 4]);
     }
 }

@@ -2,11 +2,13 @@
 //!
 //! A late will is published without RETAIN, and the value is repeated behind it. So the will is not lost, and is not the last word.
 //! The leader decides before it appends the will, and the log has only the result, so all replicas agree.
+//!
+//! The retry of a dead letter is late too, if the topic has a value from after that letter. It only loses RETAIN.
 
 use std::collections::{HashMap, VecDeque};
 
 use bytes::Bytes;
-use holdfast_node_base::message::{EntryFlags, Record, WillMark, WillNote};
+use holdfast_node_base::message::{EntryFlags, LetterTime, Record, WillMark, WillNote};
 use holdfast_node_base::message::{append_dependencies, dependencies, records};
 
 use super::{Admitted, PartitionState, RetainedRow};
@@ -36,6 +38,12 @@ impl Value {
         Some(Self { stamp, record: bytes.into() })
     }
 
+    /// Its place in time. A retry has that of its letter.
+    fn time(&self) -> LetterTime {
+        let retried_at = Record::decode(&self.record).and_then(|(record, _)| record.retried_at());
+        retried_at.unwrap_or(LetterTime { stamp: self.stamp, offset: 0 })
+    }
+
     /// Its record with the expiry that is left, if it makes a will late.
     fn newer_than(&self, will: &Record<'_>, mark: WillMark, now: u64) -> Option<Record<'_>> {
         let (record, _) = Record::decode(&self.record)?;
@@ -47,7 +55,7 @@ impl Value {
         };
         let age = u32::try_from(now.saturating_sub(self.stamp) / 1_000).unwrap_or(u32::MAX);
         let expiry = record.expiry.map(|seconds| seconds.saturating_sub(age));
-        let is_newer = record.publisher != will.publisher && self.stamp > late_from;
+        let is_newer = record.publisher != will.publisher && self.time().stamp > late_from;
         (is_newer && expiry != Some(0)).then_some(Record { expiry, ..record })
     }
 }
@@ -102,6 +110,9 @@ impl PendingEntries {
                 }
                 record.extension = WillNote::Will.encode(record.extension.names(), &mut block);
             }
+            if let Some(time) = record.retried_at() {
+                record.retain &= values[record.topic].as_ref().is_none_or(|value| value.time() <= time);
+            }
             if record.retain
                 && let Some(value) = values.get_mut(record.topic)
             {
@@ -113,7 +124,7 @@ impl PendingEntries {
         Admitted::Records { count, payload: judged.into() }
     }
 
-    /// The values that the topics of the marked wills have at the end of the log.
+    /// The values that the topics of the marked wills and of the retries have at the end of the log.
     fn values_before<'a>(
         &self,
         state: &PartitionState,
@@ -121,14 +132,19 @@ impl PendingEntries {
         read_row: impl Fn(&[u8]) -> Option<Bytes>,
     ) -> HashMap<&'a str, Option<Value>> {
         let mut values = HashMap::new();
-        for will in records(payload) {
-            let Some(mark) = mark_of(&will) else { continue };
-            let value = values.entry(will.topic).or_default();
-            // An older value makes no will late, so it is not read.
-            let stored = state.retained(will.topic).filter(|stored| stored.stamp > mark.heard_at);
+        for record in records(payload) {
+            let retried_from = record.retried_at().map(|time| time.stamp);
+            let Some(late_from) =
+                mark_of(&record).map(|mark| mark.heard_at.saturating_add(1)).or(retried_from)
+            else {
+                continue;
+            };
+            let value = values.entry(record.topic).or_default();
+            // An older value makes nothing late, so it is not read.
+            let stored = state.retained(record.topic).filter(|stored| stored.stamp >= late_from);
             if let Some(stored) = stored.filter(|_| Option::is_none(value)) {
                 let on_disk = || {
-                    let row = read_row(&RetainedRow::key(will.topic))?;
+                    let row = read_row(&RetainedRow::key(record.topic))?;
                     Some(row.slice_ref(RetainedRow::decode(&row)?.record))
                 };
                 let record = stored.cached().map(Bytes::copy_from_slice).or_else(on_disk);

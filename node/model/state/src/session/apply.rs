@@ -126,7 +126,7 @@ impl Sessions {
     /// entries, and would drop new QoS 2 messages and wills with these tokens as repeats.
     ///
     /// Intents are removed too: their release may be lost, and an equal new message would get the old token. An intent that
-    /// was still open then causes a duplicate.
+    /// was still open then causes a duplicate. A subscriber of QoS 2 may hold the identifier of a lost flight.
     pub fn skip_lost_numbers(&mut self, gap: u64, changes: &mut Changes) {
         self.counter += gap;
         changes.put_counter(self.counter);
@@ -138,6 +138,11 @@ impl Sessions {
             record.core.intents.clear();
             record.core.refused.clear();
             changes.put(key::core(id), &record.core);
+            let has_qos2 = |one: &Subscription| one.options & 0b11 == 2;
+            if record.core.durable() && record.subscriptions.iter().any(has_qos2) {
+                record.window.has_lost_ids = true;
+                put_window(id, &mut record.window, changes);
+            }
         }
     }
 
@@ -194,6 +199,7 @@ impl Sessions {
             self.users.remove(core);
         }
         core.username.clone_from(&op.username);
+        core.password_file = op.password_file;
         core.roles = match &op.roles {
             Some(roles) if roles.are_stored => roles.names.clone(),
             _ => Vec::new(),
@@ -394,9 +400,10 @@ impl Sessions {
     pub(super) fn freeze_tail(&mut self, id: &str, changes: &mut Changes) {
         let record = self.sessions.get(id).expect("the caller looked it up");
         if record.window.follows_tail {
-            let (next, reserved) = (self.positions(record), record.window.reserved);
+            let Window { reserved, has_lost_ids, .. } = record.window;
+            let next = self.positions(record);
             let ahead = record.window.ahead.clone();
-            self.set_window(id, Window { next, ahead, reserved, ..Window::default() }, changes);
+            self.set_window(id, Window { next, ahead, reserved, has_lost_ids, ..Window::default() }, changes);
         }
     }
 

@@ -289,6 +289,9 @@ pub struct Window {
     /// Offsets above `next` that were delivered.
     #[prost(message, repeated, tag = "7")]
     pub ahead: Vec<Ahead>,
+    /// Whether the client may hold Packet Identifiers of QoS 2 that were lost in a restore or a recovery. Earlier releases ignore it.
+    #[prost(bool, tag = "8")]
+    pub has_lost_ids: bool,
 }
 
 /// Adds a replay to a list that is sorted by number. Returns the one with the same number, which it replaces.
@@ -410,6 +413,9 @@ pub struct Core {
     /// Roles that a provider gave the client at the last CONNECT of a durable session. From feature level 17 on.
     #[prost(string, repeated, tag = "24")]
     pub roles: Vec<String>,
+    /// See [`super::op::Attach::password_file`].
+    #[prost(fixed32, tag = "25")]
+    pub password_file: u32,
 }
 
 /// The state of an integration at its target: the session of a bridge, or what a database has stored.

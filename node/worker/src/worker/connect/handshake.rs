@@ -22,7 +22,7 @@ use holdfast_node_ingress::{self as ingress, Entrance, Origin, Rejected, new_rec
 use holdfast_node_integration::bridge::mapping::{CLUSTER_PROPERTY, cluster_property};
 use holdfast_node_integration::row::CLIENT_ID_PREFIX;
 use holdfast_node_session::{
-    DeliveryWindow, Inbound, Lifetime, Outbound, Session, SessionClient, TopicAliases, UsedPath,
+    DeliveryWindow, Inbound, Lifetime, LostIds, Outbound, Session, SessionClient, TopicAliases, UsedPath,
 };
 use holdfast_node_state::session::Attached;
 use holdfast_node_state::session::op::Attach;
@@ -240,6 +240,7 @@ pub(crate) fn session(env: &Environment, pending: &mut PendingConnack, attached:
         requests: Default::default(),
         inbound,
         outbound,
+        lost_ids: LostIds::new(durable && attached.record.window.has_lost_ids),
         aliases: TopicAliases::new(pending.topic_alias_maximum.min(env.settings.topic_alias_out_max)),
     }
 }

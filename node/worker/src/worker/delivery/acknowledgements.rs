@@ -84,6 +84,8 @@ impl Delivery {
         let id = ack.packet_id.get();
         if sender.open.session.outbound.by_id(id).is_some_and(|flight| flight.step == Step::Released) {
             complete_qos2(&mut sender, id, Step::RecordingDone);
+        } else {
+            sender.open.session.lost_ids.release_answered();
         }
     }
 

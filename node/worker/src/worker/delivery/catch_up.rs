@@ -97,7 +97,9 @@ impl CatchUp {
     fn catch_up(&mut self, conns: &mut Connections, delivery: &mut Delivery, slot: u32) {
         let Some(session) = conns.session_at(slot) else { return };
         let (is_held, is_ordered) = (session.is_held(), session.ordered_replays().next().is_some());
-        let has_resent = send_resends(conns, delivery, slot);
+        // It sends nothing, so nothing can pass the flights that it keeps.
+        let is_forbidden = session.client.is_forbidden;
+        let has_resent = send_resends(conns, delivery, slot) || is_forbidden;
         if is_held {
             if has_resent && !is_ordered {
                 read_lags(conns, delivery, slot);

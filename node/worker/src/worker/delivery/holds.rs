@@ -17,7 +17,9 @@ use holdfast_node_session::Session;
 use holdfast_node_tail::origin::{LogPosition, Origin};
 
 use super::Delivery;
+use super::forbidden::kept_from;
 use crate::worker::connection::connections::Connections;
+use crate::worker::connection::open::OpenConnection;
 
 /// Time without an answer of the cluster after which live messages go on. Unit: ms.
 const WAIT_MAX: u64 = 5_000;
@@ -118,11 +120,13 @@ pub(crate) fn check_holds(delivery: &mut Delivery, conns: &mut Connections) {
 /// The offset from which on a session that lags may not read a partition yet.
 pub(super) fn held_from(conns: &mut Connections, slot: u32, partition: u16) -> u64 {
     let route = conns.env.context.route;
-    let Some(session) = conns.session_at(slot) else { return u64::MAX };
+    let Some(OpenConnection { session, env, .. }) = conns.open_at(slot) else { return u64::MAX };
     if route.has_sealed() && awaits_sealed_flight(session, route, partition) {
         return 0;
     }
-    session.holding_replay().map_or(u64::MAX, |replay| replay.held_from_in(route, partition))
+    let behind_replay =
+        session.holding_replay().map_or(u64::MAX, |replay| replay.held_from_in(route, partition));
+    behind_replay.min(kept_from(env, session, partition))
 }
 
 /// Whether a session has still to get or finish messages of an earlier generation than that of a partition.

@@ -16,6 +16,7 @@ mod restore;
 mod unconfirmed;
 pub(crate) mod bridge_retained;
 mod holds;
+pub(crate) mod forbidden;
 mod output;
 mod direct;
 mod sender;
@@ -78,6 +79,7 @@ pub(crate) struct Delivery {
     queues: Qos0Queues,
     large: LargeOutputs,
     holds: Holds,
+    forbidden: forbidden::ForbiddenSessions,
     pub(crate) broadcasts: broadcasts::Broadcasts,
     pub(crate) shared_reads: shared_reads::SharedReads,
     /// Offsets of the last barrier, in both forms.
@@ -122,6 +124,7 @@ impl Delivery {
             queues: Qos0Queues::default(),
             large: LargeOutputs::default(),
             holds: Holds::default(),
+            forbidden: Default::default(),
             broadcasts: Default::default(),
             shared_reads: Default::default(),
             last_starts: Default::default(),

@@ -8,6 +8,7 @@ use holdfast_codec::{Qos, ReasonCode};
 use holdfast_log::Entry;
 use holdfast_node_base::logged_message::LoggedMessage;
 use holdfast_node_base::message::records;
+use holdfast_node_base::message_end::Obstacle;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::{
     ConnectionKey, ReadAnswer, ReadRequest, Request, RetainedPage, RetainedPosition, RetainedScan,
@@ -17,6 +18,7 @@ use holdfast_node_session::{Source, Step};
 
 use super::Delivery;
 use super::encoded::EncodedMessage;
+use super::forbidden::kept_from;
 use super::integration_queue::count_lost;
 use super::log_replay::with_position;
 use super::sender::{SendClass, SessionSender};
@@ -103,7 +105,7 @@ pub(crate) fn resends_read(
         // Truncated by a hard limit.
         count_lost(conns, key.slot, answer.partition.get(), offset..offset + 1);
         if let Some(mut sender) = delivery.sender_of(conns, key) {
-            sender.complete_without_message(packet_id);
+            sender.complete_without_message(packet_id, Obstacle::Retention);
         }
     }
     conns.schedule_catch_up(key.slot);
@@ -141,7 +143,7 @@ pub(super) fn resend_retained(
     match page.hits.iter().find(|hit| hit.offset == offset) {
         Some(hit) => flight.source = Some(Source::Retained(Box::new(hit.clone()))),
         // Expired or replaced since then. A newer one comes as a message of its own.
-        None => sender.complete_without_message(packet_id),
+        None => sender.complete_without_message(packet_id, Obstacle::Expiry),
     }
     conns.schedule_catch_up(key.slot);
 }
@@ -154,8 +156,13 @@ pub(super) fn send_resends(conns: &mut Connections, delivery: &mut Delivery, slo
             sender.open.session.outbound.waiting_mut().resend.pop_front();
             continue;
         };
+        let (partition, offset) = (flight.partition, flight.offset);
+        if offset >= kept_from(sender.open.env, sender.open.session, partition) {
+            return false;
+        }
+        let flight = sender.open.session.outbound.get(number).expect("just seen");
         let Some(source) = flight.source.take() else { return false };
-        let (packet_id, offset, qos) = (flight.packet_id, flight.offset, flight.qos());
+        let (packet_id, qos) = (flight.packet_id, flight.qos());
         let is_unsent = flight.is_unsent;
         let has_room = has_room_for(&mut sender, &source, offset, qos);
         sender.open.session.outbound.get(number).expect("just seen").source = Some(source);

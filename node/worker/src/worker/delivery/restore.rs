@@ -19,6 +19,7 @@ use holdfast_node_state::session::record::{Position, Positions};
 
 use super::Delivery;
 use super::bridge_retained::mark_backlog;
+use super::forbidden::follow_permissions;
 use super::holds::replays_changed;
 use super::log_replay::hold_newer_messages;
 use super::resend::{request_resends, resend_pubrels};
@@ -147,6 +148,7 @@ pub(crate) fn finish_restore(
     delivery.members.withdraw_flights(conns, key);
     hold_newer_messages(conns, delivery, key.slot);
     conns.open_session(key).outbound.commit.restoring = false;
+    follow_permissions(conns, delivery, key);
     start_resends(conns, delivery, key, open);
     conns.window_changed(key.slot);
     replays_changed(delivery, conns, key.slot);

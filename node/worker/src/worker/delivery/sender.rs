@@ -12,6 +12,7 @@ use holdfast_node_access::AuthorizedDelivery;
 use holdfast_node_backlog::receiver::{Receiver, copies_of_record, receiver_of_record, receiver_of_retained};
 use holdfast_node_base::fault::Fault;
 use holdfast_node_base::message::Record;
+use holdfast_node_base::message_end::{MessageEnd, Obstacle, Recipient};
 use holdfast_node_base::metrics::{Dropped, MessageResult};
 use holdfast_node_base::routing::hash;
 use holdfast_node_channel::MessageOutcome;
@@ -341,8 +342,14 @@ impl SessionSender<'_> {
                 Some(share) if !Fault::DiscardDenied.is_in(self.open.env.settings.fault) => {
                     self.end_denied_flight(packet_id, share, record.topic, dup)
                 }
-                _ if dup => self.complete_without_message(packet_id),
-                _ => self.discard_flight(packet_id),
+                _ => {
+                    count_drop(&mut self.open, Dropped::NotAuthorized, record.topic);
+                    if dup {
+                        self.complete_without_message(packet_id, Obstacle::Permission)
+                    } else {
+                        self.discard_flight(packet_id, Obstacle::Permission)
+                    }
+                }
             };
         };
         let slot = self.open.key.slot;
@@ -374,7 +381,7 @@ impl SessionSender<'_> {
         };
         let Some(mut message) = message else {
             self.note_dropped_flight(packet_id, DropCause::Expired);
-            return self.discard_flight(packet_id);
+            return self.discard_flight(packet_id, Obstacle::Expiry);
         };
         let form =
             PublishForm { qos, retain, dup, ids: &ids, packet_id: PacketId::new(packet_id), authorized };
@@ -405,6 +412,14 @@ impl SessionSender<'_> {
             );
             return SendOutcome::Sent;
         }
+        if let Some(packet_id) = form.packet_id
+            && !form.dup
+            && open.session.lost_ids.release_next()
+            && !Fault::RestoreKeepsIdentifiers.is_in(open.env.settings.fault)
+        {
+            self.reborrow().send_pubrel(packet_id.get(), ReasonCode::Success);
+        }
+        let open = &mut self.open;
         open.env.spare_buffers.lend(open.output.bytes);
         let before = open.output.bytes.len();
         let shared_bytes = if is_shared(message.record(), open.env) {
@@ -481,7 +496,9 @@ impl SessionSender<'_> {
     }
 
     /// Ends a flight without an answer of the client.
-    pub(super) fn discard_flight(&mut self, packet_id: u16) {
+    fn discard_flight(&mut self, packet_id: u16, obstacle: Obstacle) {
+        let end = MessageEnd::of(obstacle, Recipient::Session);
+        assert_ne!(end, MessageEnd::DeadLetter, "a session stores no dead letters");
         self.finish_flight(packet_id, MessageOutcome::Discarded);
     }
 
@@ -502,10 +519,10 @@ impl SessionSender<'_> {
 
     /// Ends a flight whose message cannot be sent again. At QoS 2 the client may have received it, and waits for PUBREL before
     /// it accepts another message under this identifier.
-    pub(super) fn complete_without_message(&mut self, packet_id: u16) {
+    pub(super) fn complete_without_message(&mut self, packet_id: u16, obstacle: Obstacle) {
         match self.open.session.outbound.by_id(packet_id) {
             Some(flight) if flight.exactly_once && !flight.is_unsent => self.release_flight(packet_id),
-            _ => self.discard_flight(packet_id),
+            _ => self.discard_flight(packet_id, obstacle),
         }
     }
 

@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use holdfast_codec::Qos;
 use holdfast_node_backlog::receiver::{Receiver, receiver_of_record};
-use holdfast_node_backlog::{BacklogReader, LiveOrder, ReadAhead};
+use holdfast_node_backlog::{BacklogReader, LiveOrder, Offered, ReadAhead};
 use holdfast_node_base::fault::Fault;
 use holdfast_node_base::message::Record;
+use holdfast_node_base::message_end::{MessageEnd, Obstacle, Recipient};
 use holdfast_node_base::routing::{Cover, Partition};
 use holdfast_node_channel::ReadRequest;
 use holdfast_node_channel::dropped_deliveries::DropCause;
@@ -16,6 +17,7 @@ use holdfast_node_session::{Lag, Session};
 use holdfast_node_tail::origin::{LogPosition, Origin};
 use holdfast_node_tail::{FilterKey, TailRead, Tails};
 
+use super::forbidden::pass_without_receiver;
 use super::holds::held_from;
 use super::shared_reads::{Plan, ReadKey};
 use super::{Delivery, Offer};
@@ -118,31 +120,33 @@ impl BacklogReader for SessionReader<'_> {
     }
 
     #[inline]
-    fn offer(&mut self, record: &Record<'_>, origin: Origin<'_>) -> bool {
+    fn offer(&mut self, record: &Record<'_>, origin: Origin<'_>) -> Offered {
         let slot = self.slot;
         let ignores_filters = Fault::IgnoreFilter.is_in(self.conns.env.settings.fault);
         let mut sender = self.delivery.sender(self.conns, slot).expect("a backlog ends with its session");
         let session = &*sender.open.session;
         if !sender.open.env.settings.queue_qos0_subscriptions && is_missed_qos0(session, record, origin) {
-            return true;
+            return Offered::NotOwed;
         }
         let receiver = match origin.position() {
-            Some(_) if self.budget == 0 || session.may_match_unstarted(record.topic) => return false,
-            Some(_) if !session.reads(record) => None,
+            Some(_) if self.budget == 0 || session.may_match_unstarted(record.topic) => {
+                return Offered::Later;
+            }
+            Some(_) if !session.reads(record) => return Offered::NotOwed,
             position => receiver_of_record(session, slot, record, position, ignores_filters),
         };
-        let Some(receiver) = &receiver else { return true };
+        let Some(receiver) = &receiver else { return pass_without_receiver(&mut sender.open, record) };
         let must_wait = follows_unwritten(session, receiver, record);
         let Some(mut message) = sender.unexpired(record, origin.stamp()) else {
             if let Some(position) = origin.position() {
                 sender.note_dropped(position, DropCause::Expired);
             }
-            return true;
+            return Offered::Ended(MessageEnd::of(Obstacle::Expiry, Recipient::Session));
         };
         let is_done =
             !must_wait && self.delivery.offer(self.conns, receiver, &mut message, origin) == Offer::Done;
         self.budget = self.budget.saturating_sub(is_done.into());
-        is_done
+        if is_done { Offered::Taken } else { Offered::Later }
     }
 }
 

@@ -8,14 +8,14 @@ use holdfast_node_base::metrics::{Dropped, Limited};
 use holdfast_node_base::routing::hash;
 use holdfast_node_base::topic::delayed::DelayFault;
 use holdfast_node_channel::ConnectionKey;
-use holdfast_node_channel::delayed::DelayedSender;
 use holdfast_node_context::close::Close;
+use holdfast_node_integration::refusal_letter::Refusal;
 use holdfast_node_state::partition::delayed::DelayHeader;
 
 use super::publisher::Publisher;
 use super::qos2_inbound::is_repeat;
-use super::refused_3x::disconnects;
-use super::{retained_limits, topic_rules};
+use super::refused::{Answer, answer, stored_sender};
+use super::retained_limits;
 use crate::worker::connection::connections::Connections;
 use crate::worker::reports::refusals;
 
@@ -39,7 +39,7 @@ impl Publisher {
         if let Some(limit) = count(conns, key, &record, publish, quota_key) {
             return self.refuse_limited(conns, key, publish, limit);
         }
-        let sender = sender(conns, key).to_bytes();
+        let sender = stored_sender(conns, key).to_bytes();
         let client = &conns.open_session(key).client;
         let quota_key = client.quotas().limits_delayed().then_some(quota_key);
         let counts_as_retained = retains && client.counts_retained();
@@ -56,19 +56,28 @@ impl Publisher {
         conns: &mut Connections,
         key: ConnectionKey,
         publish: &Publish<'_>,
+        message: Record<'_>,
         fault: DelayFault,
     ) -> Result<(), Close> {
         conns.env.counters.dropped(Dropped::ReservedTopic);
-        let reason = ProviderReason::failure(
-            "mqtt",
-            RefusalCode::ReservedTopic.about("topic", publish.topic),
-            fault.to_string(),
-        );
-        if disconnects(conns, key, publish) {
+        let error = &fault.to_string();
+        let reason =
+            ProviderReason::failure("mqtt", RefusalCode::ReservedTopic.about("topic", publish.topic), error);
+        let answer = answer(conns, key, publish, message.topic);
+        if answer == Answer::Disconnected {
             return self.disconnect_3x(conns, key, publish.topic, reason, ReasonCode::NotAuthorized);
         }
         refusals::report(conns, key, None, vec![reason]);
-        self.refuse_publish(conns, key, publish)
+        let Answer::Acknowledged(end) = answer else { return self.refuse_publish(conns, key, publish) };
+        let refusal = Refusal { message, delay: None, error, is_whole: false };
+        let is_oversized = message.payload.len() > conns.env.settings.message_limits().payload_bytes_max;
+        self.acknowledge_refused(
+            conns,
+            key,
+            publish,
+            if is_oversized { refusal.without_content() } else { refusal },
+            end,
+        )
     }
 
     /// A number that stands for one message in the whole cluster.
@@ -105,19 +114,4 @@ fn count(
     let usage = session.client.retained_usage.as_ref().filter(|_| quotas.limits_delayed())?;
     let bytes = (record.topic.len() + record.properties.len() + record.payload.len()) as u64;
     (!retained_limits::lock(usage).try_delay(quota_key, bytes, &quotas, now)).then_some(Limited::Quota)
-}
-
-fn sender(conns: &mut Connections, key: ConnectionKey) -> DelayedSender {
-    let address = conns.get(key).map(|conn| conn.peer.address().ip().to_string());
-    let session = conns.open_session(key);
-    let client = &session.client;
-    let names = topic_rules::sender(session);
-    DelayedSender {
-        client_id: names.client_id.map(str::to_owned),
-        user: names.user.map(str::to_owned),
-        common_name: names.common_name.map(str::to_owned),
-        address: address.filter(|_| client.integration.is_none()),
-        permissions: client.permissions(&session.client_id),
-        token_id: None,
-    }
 }

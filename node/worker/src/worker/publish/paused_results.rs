@@ -105,7 +105,11 @@ mod tests {
     }
 
     fn pause(partitions: &[Partition]) -> Event {
-        Event::Qos0Pause(Arc::new(Qos0Pause { number: 1, partitions: partitions.iter().copied().collect() }))
+        Event::Qos0Pause(Arc::new(Qos0Pause {
+            number: 1,
+            partitions: partitions.iter().copied().collect(),
+            ..Qos0Pause::default()
+        }))
     }
 
     fn refusal(partition: Partition) -> Event {

@@ -480,10 +480,14 @@ mod tests {
         publisher.defer(&mut conns, key, DeferredPublish::qos0(&record));
         let form = AckForm { ack: Ack::PubAck, packet_id: 1 };
         publisher.publish_logged(&mut conns, key, Record::sample("b", b"y"), form);
-        let sent = end_turn(&mut publisher, &mut conns, Qos0Pause { number: 1, partitions: [paused].into() });
+        let sent = end_turn(
+            &mut publisher,
+            &mut conns,
+            Qos0Pause { number: 1, partitions: [paused].into(), ..Qos0Pause::default() },
+        );
         assert!(matches!(sent[..], [Request::Qos0Paused { number: 1, .. }]), "{sent:?}");
         conns.env.context.shared.set_lead(paused, LeaderView::remote(6));
-        let sent = end_turn(&mut publisher, &mut conns, Qos0Pause { number: 2, partitions: [].into() });
+        let sent = end_turn(&mut publisher, &mut conns, Qos0Pause { number: 2, ..Qos0Pause::default() });
         let [Request::Publish(_), Request::Qos0(batch), Request::Qos0Paused { number: 2, .. }] = &sent[..]
         else {
             panic!("{sent:?}")

@@ -10,12 +10,15 @@ use holdfast_node_base::refused_3x::Refused3x;
 use holdfast_node_channel::ConnectionKey;
 use holdfast_node_context::close::Close;
 use holdfast_node_ingress::Checked;
-use holdfast_node_integration::topic_rules::{RuleLetter, RuleRefusal, Sender, dead_letter_topic};
+use holdfast_node_integration::dead_letter::RULE_TOPIC_PREFIX;
+use holdfast_node_integration::refusal_letter::{Refusal, RefusalLetter};
+use holdfast_node_integration::topic_rules::RuleRefusal;
 use holdfast_node_session::Session;
 
 use super::publisher::Publisher;
 use super::qos0::Qos0Path;
 use super::qos2_inbound::is_repeat;
+use super::refused::{cannot_be_told, sender_names};
 use crate::worker::connection::connections::Connections;
 use crate::worker::reports::{client_events, drop_samples};
 
@@ -39,15 +42,15 @@ impl Publisher {
         let session = &*conns.open_session(key);
         // The first copy may be stored already, so a newer rule must not refuse the second one.
         let applied = if is_repeat(session, checked.record(), publish) {
-            Ok(checked.admit_again(&mut rules, sender(session), date))
+            Ok(checked.admit_again(&mut rules, sender_names(session), date))
         } else {
-            checked.admit(&mut rules, sender(session), date)
+            checked.admit(&mut rules, sender_names(session), date)
         };
         let result = match applied {
             Ok(message) => self.publish_admitted(conns, qos0, key, message, publish, delay),
             Err(refusal) => {
                 // A dead letter has the added properties, and no forged ones.
-                let message = *checked.admit_again(&mut rules, sender(conns.open_session(key)), date);
+                let message = *checked.admit_again(&mut rules, sender_names(conns.open_session(key)), date);
                 self.refuse_by_rule(conns, key, message, publish, delay, &refusal)
             }
         };
@@ -82,18 +85,18 @@ impl Publisher {
         let date = conns.env.date();
         let session = conns.open_session(key);
         keep_rule_name(session, publish, refusal);
-        // A disconnect would make a device, or the target of a bridge, repeat the message without end.
-        let cannot_be_told = session.version < Version::V5 || session.client.integration.is_some();
-        if !(cannot_be_told && publish.packet_id.is_some() && keeps_letter) {
+        if !(cannot_be_told(session) && publish.packet_id.is_some() && keeps_letter) {
             return self.refuse_with(conns, key, publish, ReasonCode::PayloadFormatInvalid);
         }
-        if conns.env.context.shared.dead_letters.is_stopped(&dead_letter_topic(&refusal.rule)) {
+        let source = [RULE_TOPIC_PREFIX, &refusal.rule].concat();
+        if conns.env.context.shared.dead_letters.is_stopped(&source) {
             return self.refuse_without_room(conns, key, message.topic, publish, refusal);
         }
         conns.env.counters.publish_refused();
         // The letter takes the way of the message, so the acknowledgement follows its commit, and QoS 2 stores it once.
-        let mut letter = RuleLetter::new(&message, delay, refusal, date);
-        let record = letter.record(message, sender(conns.open_session(key)));
+        let error = &refusal.to_string();
+        let mut letter = RefusalLetter::new(source, Refusal { message, delay, error, is_whole: true }, date);
+        let record = letter.record(message, sender_names(conns.open_session(key)), None);
         self.store(conns, key, record, publish)
     }
 
@@ -124,13 +127,6 @@ fn keep_rule_name(session: &mut Session, publish: &Publish<'_>, refusal: &RuleRe
     {
         session.inbound.keep_rule_name(packet_id.get(), refusal.rule.clone());
     }
-}
-
-pub(super) fn sender(session: &Session) -> Sender<'_> {
-    let client = &session.client;
-    // The role of an integration takes its name for `${user}`, but a real user may have that name too.
-    let user = client.user().filter(|_| client.integration.is_none());
-    Sender { client_id: Some(&session.client_id), user, common_name: client.common_name() }
 }
 
 fn cause_of(refusal: &RuleRefusal, topic: &str) -> RefusalCause {

@@ -19,6 +19,7 @@ use holdfast_node_session::Session;
 use crate::worker::connection::conn::{Conn, Phase};
 use crate::worker::connection::connections::Connections;
 use crate::worker::delivery::Delivery;
+use crate::worker::delivery::forbidden::follow_permissions;
 use crate::worker::requests::Requests;
 
 /// Changed credentials with their new state; `None`: deleted.
@@ -111,6 +112,7 @@ fn follow(
     let before = readable_shares(session);
     change(session).map_err(refused)?;
     let after = readable_shares(session);
+    follow_permissions(conns, delivery, key);
     for share in before.difference(&after) {
         delivery.members.deny(conns, key, share);
         requests.member_known(conns, delivery, key, share);

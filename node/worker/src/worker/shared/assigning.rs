@@ -19,7 +19,7 @@ use super::buckets::Choice;
 use super::held::HeldMessages;
 use super::runs::{OpenRun, RunHeader};
 use super::subscription::SharedSubscription;
-use super::unfinished::{HeldBy, Qos0Message, Unfinished};
+use super::unfinished::{HeldBy, Qos0Message, Unfinished, packet_bytes};
 
 /// Bytes of QoS 0 that wait behind a commit, or behind free messages. More is dropped.
 const QUEUED_QOS0_BYTES_MAX: usize = 16 << 20;
@@ -53,7 +53,10 @@ impl SharedSubscription {
             Some(buckets) => buckets
                 .choose(buckets.key(record), &self.members, &self.held)
                 .map(|(Choice::Member(at) | Choice::Moving(at))| at),
-            None => self.members.choose_for_qos0(),
+            None => self
+                .members
+                .choose_for_qos0()
+                .map(|at| self.fitting(at, None, packet_bytes(record)).unwrap_or(at)),
         };
         let Some(chosen) = chosen else { return env.counters.dropped(Dropped::Disconnected) };
         if !self.must_follow_commit()
@@ -118,7 +121,7 @@ impl SharedSubscription {
         let key = self.buckets.as_ref().map(|buckets| buckets.key(record));
         let knows_waiting_keys =
             self.free.is_empty() || self.free.checked_for == Some(self.members.version());
-        if !self.term.open || self.free.is_full() || key.is_some() && !knows_waiting_keys {
+        if !self.term.may_assign() || self.free.is_full() || key.is_some() && !knows_waiting_keys {
             return false;
         }
         let must_wait = key.is_some_and(|key| self.free.waiting_keys.contains(&key));
@@ -126,8 +129,9 @@ impl SharedSubscription {
         if chosen.is_none() && !self.may_set_aside(env) {
             return false;
         }
-        let message = Unfinished { key, ..self.next_message(from.entry.stamp.get()) };
-        match chosen {
+        let packet_bytes = packet_bytes(record);
+        let message = Unfinished { key, packet_bytes, ..self.next_message(from.entry.stamp.get()) };
+        match chosen.and_then(|at| self.fitting(at, key, packet_bytes)) {
             Some(chosen) => self.assign_to(env, chosen, record, from, message, None),
             None => self.free.set_aside(from.position, message),
         }
@@ -149,6 +153,18 @@ impl SharedSubscription {
             Some(key) => self.member_of(env, key).filter(|at| self.members.get(*at).has_room()),
             None => self.members.choose(None),
         }
+    }
+
+    /// The member at an index, or another one if the packet may be too large for it. `None`: those that take it have no room.
+    #[inline]
+    pub(super) fn fitting(&mut self, chosen: usize, key: Option<u64>, packet_bytes: u32) -> Option<usize> {
+        let packet_max = self.members.get(chosen).packet_max;
+        // If nobody surely takes it, the member with the largest limit decides, and it may become a dead letter.
+        let needed = if packet_bytes <= packet_max { 0 } else { packet_bytes.min(self.members.packet_max()) };
+        if needed <= packet_max {
+            return Some(chosen);
+        }
+        self.members.least_busy_for(needed).filter(|at| self.admits(key, *at))
     }
 
     /// The member to which a key belongs. `None`: there is none, or the key is moving.

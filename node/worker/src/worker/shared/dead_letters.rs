@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use holdfast_codec::ReasonCode;
 use holdfast_node_api::answer::Time;
+use holdfast_node_base::feature::Feature;
 use holdfast_node_base::logged_message::LoggedMessage;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::routing::Partition;
@@ -60,6 +61,7 @@ impl DeadLetters {
         record: &Record<'_>,
         from: LogRecord<'_>,
         failed: &FailedDelivery,
+        has_policy: bool,
     ) -> bool {
         if record.topic.starts_with(SHARED_DEAD_LETTERS) {
             return false;
@@ -99,7 +101,9 @@ impl DeadLetters {
         let status = u16::try_from(reason_code).ok().filter(|code| *code > 0);
         let failure = Failure { status, ..Failure::new(FailureKind::Refused, sentence) };
         let cluster = env.context.shared.demand().cluster_id.get().map_or("", String::as_str);
-        let origin = ShareFailure { subscription: share, member: &failed.member, reason };
+        let is_asked_for = has_policy || failed.cause() == FailureCause::Operator;
+        let is_bounded = !is_asked_for && env.context.shared.allows(Feature::LetterNotes);
+        let origin = ShareFailure { subscription: share, member: &failed.member, reason, is_bounded };
         let record = DeadLetter { message, failure, attempts: failed.attempts }.encode_shared(
             origin,
             cluster,

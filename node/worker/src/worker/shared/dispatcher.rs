@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use holdfast_log::GroupId;
 use holdfast_node_backlog::{LiveOrder, Stop, turn_records};
+use holdfast_node_base::feature::Feature;
 use holdfast_node_base::metrics::{count_ack_timeouts, count_shared_dead_letters};
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::share_runs::ShareDoneRun;
@@ -61,6 +62,9 @@ pub(crate) struct Dispatcher {
     /// Monotonic time of the last commits of changed windows, ms.
     committed_at: u64,
     idle: IdleCommits,
+    /// Those of groups that are about to move, by their first numbers, until their last windows are committed. The value is the
+    /// number of that commit.
+    closing: BTreeMap<u64, Option<u64>>,
     /// By session group.
     terms: Vec<DispatcherTerm>,
     /// Terms of the session groups that the router of the current QoS 0 messages knows; none on a single node.
@@ -94,6 +98,7 @@ impl Dispatcher {
             after_commit: HashMap::new(),
             committed_at: 0,
             idle: IdleCommits::default(),
+            closing: BTreeMap::new(),
             terms: vec![DispatcherTerm::default(); usize::from(session_groups)],
             router_terms: Arc::default(),
         }
@@ -147,7 +152,7 @@ impl Dispatcher {
         }
         // The next dispatcher continues from the last commit, so nothing is sent that waits for a later one.
         self.after_commit.retain(|_, commit| commit.group != group);
-        self.terms[row(group)] = DispatcherTerm { term, open: false };
+        self.terms[row(group)] = DispatcherTerm { term, ..DispatcherTerm::default() };
     }
 
     /// All nodes have reported their members: messages that nobody holds may be assigned.
@@ -161,6 +166,27 @@ impl Dispatcher {
             self.shares[at].term.open = true;
             self.schedule_read(at);
         }
+    }
+
+    /// Stops the shared subscriptions of the groups that are about to move in these terms, and lets the others go on.
+    pub(crate) fn follow_closing(&mut self, closing: &BTreeSet<(GroupId, u64)>) {
+        for (at, share) in &mut self.shares {
+            let is_closing = closing.contains(&(share.group, share.term.term));
+            if std::mem::replace(&mut share.term.is_closing, is_closing) == is_closing {
+                continue;
+            }
+            self.closing.remove(&share.first_number);
+            if !is_closing {
+                self.to_read.insert(at);
+            } else if !share.is_removed && (share.dirty || share.dead_letters.has_open()) {
+                self.closing.insert(share.first_number, None);
+            }
+        }
+    }
+
+    /// Whether a group that is about to move lacks a last window. The next dispatcher would repeat messages and dead letters.
+    pub(crate) fn is_closing(&self) -> bool {
+        !self.closing.is_empty()
     }
 
     /// Continues a shared subscription from its committed window.
@@ -258,6 +284,7 @@ impl Dispatcher {
 
     fn take(&mut self, at: usize) -> SharedSubscription {
         let share = self.shares.remove(at);
+        self.closing.remove(&share.first_number);
         self.numbers.remove(&share.first_number);
         self.numbers.remove(&share.number);
         share
@@ -274,6 +301,7 @@ impl Dispatcher {
         }
         self.numbers.insert(self.last_number, at);
         share.reset(self.last_number, reset, env.context.route, tails);
+        share.report.reset_at = env.context.shared.allows(Feature::ResetTimes).then_some(env.now.group);
         self.schedule_read(at);
     }
 
@@ -438,11 +466,22 @@ impl Dispatcher {
             }
             self.commit_if_needed(env, tails, at, is_due);
         }
+        self.commit_last_windows(env, tails);
         for _ in 0..env.step {
             let Some(at) = self.idle.next(&self.numbers) else { break };
             let share = &mut self.shares[at];
             share.free_stalled_backlog();
             if !share.is_removed && share.cursor.is_behind(tails) {
+                self.commit_window(env, tails, at);
+            }
+        }
+    }
+
+    /// Commits the windows of closing shared subscriptions whose dead letters are stored.
+    fn commit_last_windows(&mut self, env: &mut Environment, tails: &Tails) {
+        let uncommitted = self.closing.iter().filter(|(_, commit)| commit.is_none());
+        for at in Vec::from_iter(uncommitted.map(|(number, _)| self.numbers[number])) {
+            if !self.shares[at].dead_letters.has_open() {
                 self.commit_window(env, tails, at);
             }
         }
@@ -506,9 +545,16 @@ impl Dispatcher {
         let window = share.take_window(env, tails);
         let events = std::mem::take(&mut share.after_commit);
         let mut tag = 0;
-        if !events.is_empty() {
+        let last = self
+            .closing
+            .get_mut(&share.first_number)
+            .filter(|commit| commit.is_none() && !share.dead_letters.has_open());
+        if !events.is_empty() || last.is_some() {
             self.last_commit += 1;
             (tag, share.awaited_commit) = (self.last_commit, self.last_commit);
+            if let Some(commit) = last {
+                *commit = Some(tag);
+            }
             self.after_commit
                 .insert(tag, OpenCommit { group: share.group, share: share.first_number, events });
         }
@@ -520,6 +566,9 @@ impl Dispatcher {
     /// A window is committed: messages that waited for it are sent.
     pub(crate) fn window_committed(&mut self, env: &mut Environment, tag: u64) {
         let Some(commit) = self.after_commit.remove(&tag) else { return };
+        if self.closing.get(&commit.share) == Some(&Some(tag)) {
+            self.closing.remove(&commit.share);
+        }
         if let Some((_, share)) = self.started_as(commit.share)
             && let Some(buckets) = &mut share.buckets
         {

@@ -1,5 +1,6 @@
 //! The members of shared subscriptions that are connected to this worker, as their dispatchers are told of them.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -22,6 +23,7 @@ use holdfast_node_tail::origin::LogPosition;
 
 use super::joined_shards::JoinedShards;
 use super::received::ReceivedAssignments;
+use super::recently_finished::RecentlyFinished;
 use super::row;
 use super::runs;
 use super::shard_trials::ShardTrials;
@@ -43,6 +45,8 @@ pub(crate) struct MemberSide {
     pub(crate) received: ReceivedAssignments,
     pub(crate) shards: JoinedShards,
     pub(crate) trials: ShardTrials,
+    /// A sender has only a shared reference to this side.
+    pub(crate) recently_finished: RefCell<RecentlyFinished>,
     /// Members that were closed for their permissions, until their last windows are committed.
     pub(super) closed: BTreeMap<ConnectionKey, ClosedMember>,
 }
@@ -92,6 +96,7 @@ impl MemberSide {
             received: ReceivedAssignments::default(),
             shards: JoinedShards::default(),
             trials: ShardTrials::default(),
+            recently_finished: RefCell::default(),
             closed: BTreeMap::new(),
         }
     }
@@ -149,6 +154,16 @@ impl MemberSide {
         key: ConnectionKey,
         share: &Arc<str>,
     ) {
+        self.report_member(conns, key, share, Vec::new());
+    }
+
+    fn report_member(
+        &mut self,
+        conns: &mut Connections,
+        key: ConnectionKey,
+        share: &Arc<str>,
+        finished: Vec<ShareHeld>,
+    ) {
         let Some(shard) = self.shards.shard(key, share) else { return };
         let Some(KnownDispatcher { node, term }) = self.dispatcher_of(&conns.env, share) else { return };
         let owner = conns.env.owner(key);
@@ -176,6 +191,8 @@ impl MemberSide {
             needs_records,
             is_clean: session.lifetime.expiry == 0,
             mount_bytes: session.client.mount_bytes(),
+            packet_max: Some(session.client.packet_max),
+            finished,
         };
         self.registering.insert((key, Arc::clone(share)));
         send(&mut conns.env, node, ShareMessageKind::Member(member));
@@ -234,8 +251,9 @@ impl MemberSide {
                 .filter(|finished| is_of_group(&finished.share) && !is_member(&finished.share));
             recording.extend(left.map(|finished| (key, finished)));
         }
-        for (key, share) in members {
-            self.register_in_shard(conns, key, &share);
+        let mut finished = self.recently_finished.get_mut().of(is_of_group);
+        for member in members {
+            self.report_member(conns, member.0, &member.1, finished.remove(&member).unwrap_or_default());
         }
         for (key, finished) in recording {
             if let Some(mut open) = conns.open_at(key.slot) {
@@ -399,6 +417,10 @@ impl MemberSide {
     /// Tells the dispatcher that a session has finished a message.
     pub(crate) fn finished(&self, open: &mut OpenConnection<'_>, finished: Finished) {
         let Finished { share, position, exactly_once, outcome } = finished;
+        if !exactly_once && !open.env.context.shared.is_single_node() {
+            let now = open.env.now.monotonic;
+            self.recently_finished.borrow_mut().push(now, open.key, Arc::clone(&share), position, outcome);
+        }
         let Some(KnownDispatcher { node, term }) = self.dispatcher_of(open.env, &share) else { return };
         let client_id = &open.session.client_id;
         let env = &mut *open.env;

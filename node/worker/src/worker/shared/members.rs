@@ -49,6 +49,8 @@ pub(super) struct Member {
     pub(super) holds: u32,
     /// As [`ShareMember::needs_records`].
     pub(super) needs_records: bool,
+    /// Its Maximum Packet Size.
+    pub(super) packet_max: u32,
     pub(super) state: MemberState,
     /// As [`ShareMember::is_clean`].
     is_clean: bool,
@@ -75,6 +77,7 @@ impl Member {
             last_run: usize::MAX,
             holds: 0,
             needs_records: false,
+            packet_max: joined.packet_max.unwrap_or(u32::MAX),
             state: MemberState::Subscribed,
             is_clean: joined.is_clean,
             progress_at: 0,
@@ -253,6 +256,17 @@ impl Members {
         Some(found)
     }
 
+    /// The largest packet that any of them takes.
+    pub(super) fn packet_max(&self) -> u32 {
+        self.subscribed().map(|at| self.all[at].packet_max).max().unwrap_or(0)
+    }
+
+    /// The member with room and the fewest messages, among those that take a packet of this size.
+    pub(super) fn least_busy_for(&self, packet_bytes: u32) -> Option<usize> {
+        let takes_it = |at: &usize| self.all[*at].has_room() && self.all[*at].packet_max >= packet_bytes;
+        self.subscribed().filter(takes_it).min_by_key(|at| self.all[*at].holds)
+    }
+
     /// The member for a QoS 0 message: the next one, whether it has room or not.
     pub(super) fn choose_for_qos0(&mut self) -> Option<usize> {
         let count = self.all.len();
@@ -263,13 +277,14 @@ impl Members {
 
     /// The member that should try a message alone. It may still hold others. `failed` is the client id at which the message has
     /// failed alone: the next attempt goes to a member that works, or one broken member would use up the attempts of good messages.
-    pub(super) fn choose_for_trial(&self, failed: &str, now: u64) -> Option<usize> {
+    pub(super) fn choose_for_trial(&self, failed: &str, packet_bytes: u32, now: u64) -> Option<usize> {
         self.subscribed().min_by_key(|at| {
             let member = &self.all[*at];
             let may_hang =
                 member.silence(now) >= SILENT_AFTER || member.trial_until.is_some() && member.is_stalled(now);
             let is_unproven = !failed.is_empty() && !member.has_succeeded;
-            (may_hang, *member.session.client_id == *failed, is_unproven, member.holds)
+            let is_too_small = member.packet_max < packet_bytes;
+            (is_too_small, may_hang, *member.session.client_id == *failed, is_unproven, member.holds)
         })
     }
 

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use holdfast_codec::ReasonCode;
 use holdfast_node_base::fault::Fault;
+use holdfast_node_base::feature::Feature;
+use holdfast_node_base::message_end::{MessageEnd, Obstacle};
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_channel::{Departure, MessageOutcome, ShareHeld, ShareMember, ShareMemberGone};
 use holdfast_node_context::environment::Environment;
@@ -17,6 +20,9 @@ use super::members::{BoundSession, Member, MemberState};
 use super::subscription::SharedSubscription;
 use super::unfinished::{HeldBy, Unfinished};
 use super::{MemberEvent, position_of};
+
+/// Time after a reset in which a report of a member may still name messages that it had finished before. Unit: ms.
+const RESET_DOUBT: u64 = 60_000;
 
 /// A message that a member has finished.
 #[derive(Clone, Copy, Debug)]
@@ -106,7 +112,28 @@ impl SharedSubscription {
         member.holds = u32::try_from(holds).unwrap_or(u32::MAX);
         member.progress_at = env.now.monotonic;
         self.members.push(member);
+        self.finish_reported(env, joined);
         self.dirty = true;
+    }
+
+    /// Finishes the messages of the last window that a member has finished since.
+    fn finish_reported(&mut self, env: &mut Environment, joined: &ShareMember) {
+        // After a reset the same messages are owed again.
+        let is_reset = self.report.reset_at.is_some_and(|at| env.now.group < at + RESET_DOUBT);
+        let is_trusted = env.context.shared.allows(Feature::ResetTimes) && !is_reset;
+        if !is_trusted || Fault::MoveForgetsFinished.is_in(env.settings.fault) {
+            return;
+        }
+        for finished in &joined.finished {
+            let position = position_of(finished);
+            if self.free.get_mut(position).is_some_and(|free| free.to.is_none()) {
+                let outcome = finished.outcome.into();
+                self.message_finished(
+                    env,
+                    MemberFinished { client_id: &joined.client_id, position, outcome, notify: None },
+                );
+            }
+        }
     }
 
     /// A member reports that it holds a message: no other member gets it. `now` is group time.
@@ -297,7 +324,9 @@ impl SharedSubscription {
         match (outcome, message) {
             (MessageOutcome::Acknowledged, _) => self.outcomes.succeeded(),
             // No other member gets it [MQTT-4.8.2-6].
-            (MessageOutcome::Refused(code), Some(mut message)) if self.policy.is_some() => {
+            (MessageOutcome::Refused(code), Some(mut message))
+                if self.keeps_letter(env, obstacle_of(code)) =>
+            {
                 message.failure.get_or_insert_default().give_up(client_id, FailureCause::Refused, code);
                 self.free.insert(position, None, message);
             }
@@ -307,6 +336,11 @@ impl SharedSubscription {
         if let Some(owner) = notify {
             self.after_commit.push((owner, MemberEvent::done_recorded(&self.name, position)));
         }
+    }
+
+    fn keeps_letter(&self, env: &Environment, obstacle: Obstacle) -> bool {
+        let is_dropped = Fault::ShareDropsUndelivered.is_in(env.settings.fault) && self.policy.is_none();
+        MessageEnd::of(obstacle, self.as_recipient()) == MessageEnd::DeadLetter && !is_dropped
     }
 
     /// A client holds one message less.
@@ -345,13 +379,12 @@ impl SharedSubscription {
         }
     }
 
-    /// No other member gets the messages that are bound to sessions that have ended [MQTT-4.8.2-5]. With a policy they become dead
-    /// letters.
+    /// No other member gets the messages that are bound to sessions that have ended [MQTT-4.8.2-5], so they become dead letters.
     fn end_bound(&mut self, env: &mut Environment, has_ended: impl Fn(&BoundSession) -> bool) {
         for (position, by) in self.held.take_all(|_, by| by.bound && has_ended(&by.session)) {
             self.free.insert(position, Some(by.session), by.message);
         }
-        let has_dead_letters = self.policy.is_some();
+        let has_dead_letters = self.keeps_letter(env, Obstacle::SessionEnd);
         self.free.retain(|free| {
             let Some(session) = free.to.take_if(|session| has_ended(session)) else { return true };
             env.counters.dropped(Dropped::SessionEnded);
@@ -362,6 +395,15 @@ impl SharedSubscription {
             );
             has_dead_letters
         });
+    }
+}
+
+/// The meaning of the Reason Code with which a member has finished a message.
+fn obstacle_of(code: u8) -> Obstacle {
+    match MessageOutcome::Refused(code) {
+        MessageOutcome::DENIED => Obstacle::Permission,
+        _ if code == ReasonCode::PacketTooLarge.get() => Obstacle::PacketSize,
+        _ => Obstacle::OwnRefusal,
     }
 }
 
@@ -400,7 +442,7 @@ mod tests {
     fn share() -> (SharedSubscription, Tails) {
         let (env, tails) = (Environment::sample(), Tails::new(4, u64::MAX));
         let window = ShareWindow { share: "$share/crew/a".into(), ..ShareWindow::default() };
-        let term = DispatcherTerm { term: 3, open: true };
+        let term = DispatcherTerm { term: 3, open: true, is_closing: false };
         (SharedSubscription::new(&window, term, 1, &env, &tails), tails)
     }
 
@@ -475,12 +517,13 @@ mod tests {
     }
 
     #[test]
-    fn mqtt_4_8_2_5_a_message_that_is_bound_to_an_ended_session_is_dropped() {
+    fn mqtt_4_8_2_5_a_message_that_is_bound_to_an_ended_session_becomes_a_dead_letter() {
         let (mut share, tails) = share();
         let env = &mut Environment::sample();
         share.member_joined(env, &joined(5, vec![held(2, true)]), &tails);
         assert!(share.member_joined(env, &joined(6, Vec::new()), &tails));
-        assert!(share.held.is_empty() && share.free.is_empty());
+        assert!(share.held.is_empty());
+        assert_eq!(Vec::from_iter(share.free.iter().map(|free| free.message.is_given_up())), [true]);
         assert!(!share.member_joined(env, &joined(5, Vec::new()), &tails), "the older owner");
     }
 

@@ -33,6 +33,7 @@ mod dispatcher;
 mod received;
 mod shard_trials;
 mod joined_shards;
+mod recently_finished;
 mod member_side;
 mod joins;
 mod denials;

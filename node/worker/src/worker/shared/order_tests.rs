@@ -24,7 +24,7 @@ fn sticky_share() -> (SharedSubscription, Connections, Tails) {
     conns.env.context.shared.share_policies.set(SharePolicies([("crew".to_owned(), policy)].into()));
     let tails = Tails::new(4, u64::MAX);
     let window = ShareWindow { share: "$share/crew/a".into(), ..ShareWindow::default() };
-    let term = DispatcherTerm { term: 3, open: true };
+    let term = DispatcherTerm { term: 3, open: true, is_closing: false };
     let mut share = SharedSubscription::new(&window, term, 1, &conns.env, &tails);
     for client_id in ["diver", "pilot"].map(String::from) {
         share.member_joined(&mut conns.env, &ShareMember { client_id, ..ShareMember::default() }, &tails);

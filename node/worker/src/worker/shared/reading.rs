@@ -2,8 +2,11 @@
 
 use std::sync::Arc;
 
-use holdfast_node_backlog::{Backlog, BacklogReader, LiveOrder, Merge, Stop, first_waiting_partition};
+use holdfast_node_backlog::{
+    Backlog, BacklogReader, LiveOrder, Merge, Offered, Stop, first_waiting_partition,
+};
 use holdfast_node_base::message::{Awaits, Record};
+use holdfast_node_base::message_end::{MessageEnd, Obstacle};
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_base::topic::matches_filter;
@@ -40,7 +43,7 @@ impl SharedSubscription {
         if self.cursor.backlog().is_qos0_overdue(context.env.now.monotonic) {
             self.with_backlog(context, |backlog, reader| backlog.overtake(reader));
         }
-        if !self.term.open || self.is_removed || self.cursor.awaits_feeds.is_some() {
+        if !self.term.may_assign() || self.is_removed || self.cursor.awaits_feeds.is_some() {
             return Stop::Idle;
         }
         self.assign_free(context);
@@ -183,14 +186,19 @@ impl BacklogReader for ShareReader<'_, '_> {
         record.is_for_share(self.share.subscription()) && matches_filter(self.share.filter(), record.topic)
     }
 
-    fn offer(&mut self, record: &Record<'_>, origin: Origin<'_>) -> bool {
+    fn offer(&mut self, record: &Record<'_>, origin: Origin<'_>) -> Offered {
         let Origin::Log(from) = origin else {
             self.share.assign_qos0(self.context.env, record, origin.stamp());
-            return true;
+            return Offered::Taken;
         };
-        !self.wants(record)
-            || self.share.cursor.is_assigned_already(from.position)
-            || self.context.env.expiry_left(record, origin.stamp()).is_none()
-            || self.share.assign_new(self.context.env, record, from)
+        if !self.wants(record) || self.share.cursor.is_assigned_already(from.position) {
+            Offered::NotOwed
+        } else if self.context.env.expiry_left(record, origin.stamp()).is_none() {
+            Offered::Ended(MessageEnd::of(Obstacle::Expiry, self.share.as_recipient()))
+        } else if self.share.assign_new(self.context.env, record, from) {
+            Offered::Taken
+        } else {
+            Offered::Later
+        }
     }
 }

@@ -20,7 +20,7 @@ use super::buckets::{BUCKETS, Buckets, bucket_of};
 use super::context::ShareContext;
 use super::failures::Probe;
 use super::subscription::SharedSubscription;
-use super::unfinished::{FreeMessage, Qos0Message, Unfinished};
+use super::unfinished::{FreeMessage, Qos0Message, Unfinished, packet_bytes};
 
 /// Records that one pass asks the log reader for.
 const READS_MAX: usize = 128;
@@ -198,14 +198,27 @@ impl Pass<'_> {
             (None, Some(_)) => self.reserve_member(&free.message),
             (None, None) => self.choose(key),
         };
-        let Some(chosen) = chosen else { return false };
+        let may_move = free.to.is_none() && alone_until.is_none();
+        let fitting = |share: &mut SharedSubscription, at, bytes| {
+            if may_move { share.fitting(at, key, bytes) } else { Some(at) }
+        };
+        // A large message is not read again and again while its member has no room.
+        let Some(chosen) = chosen.and_then(|at| fitting(self.share, at, free.message.packet_bytes)) else {
+            return false;
+        };
         let Some(entry) = self.load(free.position, &free.message) else {
             self.unread_keys.extend(key);
             return false;
         };
+        let record = record_at(&entry, free.position);
+        free.message.packet_bytes = packet_bytes(&record);
+        let Some(chosen) = fitting(self.share, chosen, free.message.packet_bytes) else {
+            free.message.entry = None;
+            return false;
+        };
         let message = Unfinished { stamp: entry.stamp.get(), ..std::mem::take(&mut free.message) };
         let from = LogRecord { position: free.position, entry: &entry };
-        self.share.assign_to(self.env, chosen, &record_at(&entry, free.position), from, message, alone_until);
+        self.share.assign_to(self.env, chosen, &record, from, message, alone_until);
         if let Some((_, failing)) = probe {
             self.share.outcomes.probe = Some(Probe::Sent(failing));
         }
@@ -229,13 +242,15 @@ impl Pass<'_> {
     fn reserve_member(&mut self, message: &Unfinished) -> Option<usize> {
         let share = &mut *self.share;
         let failed = &message.failure.as_ref()?.committed;
-        let best = share.members.choose_for_trial(&failed.member, self.env.now.monotonic)?;
+        let best =
+            share.members.choose_for_trial(&failed.member, message.packet_bytes, self.env.now.monotonic)?;
         let at = match message.key {
             Some(key) => {
                 let usual = share.member_of(self.env, key)?;
                 let counts_attempts = share.policy.is_some_and(|policy| policy.attempts_max.is_some());
-                let needs_other =
-                    counts_attempts && *share.members.get(usual).session.client_id == *failed.member;
+                let member = share.members.get(usual);
+                let needs_other = counts_attempts && *member.session.client_id == *failed.member
+                    || member.packet_max < message.packet_bytes;
                 if needs_other && share.admits(Some(key), best) { best } else { usual }
             }
             None => best,
@@ -263,6 +278,7 @@ impl Pass<'_> {
             &record_at(&entry, free.position),
             from,
             &failure.committed,
+            share.policy.is_some(),
         );
         share.dirty |= !is_stored;
         !is_stored
@@ -321,6 +337,7 @@ impl Pass<'_> {
 
 fn describe(message: &mut Unfinished, record: &Record<'_>, entry: &Entry, buckets: Option<&Buckets>) {
     message.stamp = entry.stamp.get();
+    message.packet_bytes = packet_bytes(record);
     message.key = buckets.map(|buckets| buckets.key(record));
 }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use holdfast_log::GroupId;
 use holdfast_node_backlog::Merge;
+use holdfast_node_base::message_end::Recipient;
 use holdfast_node_base::routing::{Partition, Routing};
 use holdfast_node_base::share_shard::{Shard, subscription_of};
 use holdfast_node_base::strategy::SharedStrategy;
@@ -35,6 +36,14 @@ pub(super) struct DispatcherTerm {
     pub(super) term: u64,
     /// Whether all nodes have reported their members, so that messages may be assigned.
     pub(super) open: bool,
+    /// Whether the group is about to move. Nothing is assigned meanwhile.
+    pub(super) is_closing: bool,
+}
+
+impl DispatcherTerm {
+    pub(super) fn may_assign(self) -> bool {
+        self.open && !self.is_closing
+    }
 }
 
 /// A shared subscription that this worker dispatches.
@@ -260,6 +269,10 @@ impl SharedSubscription {
         self.dirty = true;
     }
 
+    pub(super) fn as_recipient(&self) -> Recipient {
+        Recipient::Share { has_policy: self.policy.is_some() }
+    }
+
     /// The filter without `$share/name/`.
     pub(super) fn filter(&self) -> &str {
         filter_of(self.subscription())
@@ -321,7 +334,7 @@ impl SharedSubscription {
             term: self.term.term,
             changes_only,
             ahead,
-            has_dead_letters: self.policy.is_some(),
+            has_dead_letters: true,
             has_member_rows: true,
             shards: None,
             report: Some(Box::new(self.report.clone())),

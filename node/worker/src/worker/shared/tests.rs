@@ -110,6 +110,8 @@ fn window(offset: u64) -> ShareWindow {
 
 pub(super) fn member() -> ShareMember {
     ShareMember {
+        packet_max: None,
+        finished: Vec::new(),
         mount_bytes: 0,
         share: SHARE.into(),
         client_id: "diver".into(),

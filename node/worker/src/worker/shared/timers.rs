@@ -27,7 +27,7 @@ impl SharedSubscription {
         for member in self.members.iter_mut() {
             was_held_up |= member.trial_until.take_if(|until| now >= *until).is_some();
         }
-        if self.is_removed || self.term.open && self.cursor.awaits_feeds.is_none() {
+        if self.is_removed || self.term.may_assign() && self.cursor.awaits_feeds.is_none() {
             self.assign_free(context);
         }
         self.report_slowest(now);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use foldhash::fast::RandomState;
 use holdfast_log::Entry;
+use holdfast_node_base::message::Record;
 use holdfast_node_tail::origin::LogPosition;
 
 use super::failures::Failure;
@@ -12,6 +13,8 @@ use super::members::BoundSession;
 
 /// Free messages at which a dispatcher stops taking new ones. Each commit of its window lists all of them.
 const FREE_MAX: usize = 8_192;
+/// Bytes of fixed header, lengths, Packet Identifier, Message Expiry Interval and Subscription Identifier.
+const PUBLISH_OVERHEAD_MAX: usize = 23;
 
 /// What a dispatcher knows of one unfinished message.
 #[derive(Clone, Debug, Default)]
@@ -22,8 +25,17 @@ pub(super) struct Unfinished {
     pub(super) stamp: u64,
     /// Hash of its ordering key. `None`: the strategy has no key, or this dispatcher has not seen the record.
     pub(super) key: Option<u64>,
+    /// See [`packet_bytes`]. 0 until this dispatcher has seen its record.
+    pub(super) packet_bytes: u32,
     pub(super) entry: Option<Arc<Entry>>,
     pub(super) failure: Option<Box<Failure>>,
+}
+
+/// The size of the PUBLISH of a record, at most.
+#[inline]
+pub(super) fn packet_bytes(record: &Record<'_>) -> u32 {
+    let bytes = PUBLISH_OVERHEAD_MAX + record.topic.len() + record.properties.len() + record.payload.len();
+    u32::try_from(bytes).unwrap_or(u32::MAX)
 }
 
 impl Unfinished {

@@ -52,6 +52,7 @@ impl From<Kind> for Op {
 
 /// Kinds of operations.
 #[derive(Clone, PartialEq, prost::Oneof)]
+#[expect(clippy::large_enum_variant, reason = "a box would cost each CONNECT an allocation")]
 pub enum Kind {
     /// A CONNECT.
     #[prost(message, tag = "1")]
@@ -190,6 +191,9 @@ pub struct Attach {
     /// `None`: the client has no role, or has not authenticated. From feature level 17 on.
     #[prost(message, optional, boxed, tag = "22")]
     pub roles: Option<Box<AttachRoles>>,
+    /// Hash of the path of its listener's password file, which outlasts the name of the listener; 0: none. From feature level 19 on.
+    #[prost(fixed32, tag = "23")]
+    pub password_file: u32,
 }
 
 /// The roles of an authenticated client, for `replaceable_sessions`.

@@ -126,4 +126,7 @@ pub struct ShareReport {
     /// Length of the mount point of its members, with which its Share Name begins. 0 below feature level 16.
     #[prost(uint32, tag = "6")]
     pub mount_bytes: u32,
+    /// The time of its last reset. From feature level 19 on.
+    #[prost(uint64, optional, tag = "7")]
+    pub reset_at: Option<u64>,
 }

@@ -29,6 +29,7 @@ fn window(x: u8, y: u8) -> Window {
     let next = u64::from(y);
     let own = Window {
         ahead: Vec::new(),
+        has_lost_ids: false,
         follows_tail: false,
         next: positions(&offsets(y)),
         flights: (0..u32::from(x % 3)).map(|id| flight(id + 1, 0, u64::from(id))).collect(),

@@ -1,6 +1,6 @@
-//! The dead letters of the topic rule that nobody has collected. They are owed, so a list has them whatever retention has deleted.
+//! The dead letters of refused messages that nobody has collected. They are owed, so a list has them whatever retention has deleted.
 //!
-//! The list is read as `holdfast topic-rule dead-letters` does: first from the history, and then the leaders say which are owed.
+//! The list is read as `holdfast dead-letter list` does: first from the history, and then the leaders say which are owed.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::dead_letters::{LetterOffsets, LetterQuery};
 
 use super::questions::answer;
-use crate::sim::consumer::{RULE_LETTERS, parse_rule_letter};
+use crate::sim::consumer::parse_refusal_letter;
 use crate::sim::world::World;
 
 /// Letters of one page, at most.
@@ -50,13 +50,14 @@ fn enter_owed(world: &mut World, letters: &[LoggedMessage]) {
     for letter in letters.iter().filter(|letter| owed[&letter.partition].offsets.contains(&letter.offset)) {
         world.counts.add("owed dead letters at the end");
         let record = letter.record();
-        world.recorder.ledger.rule_letters.extend(parse_rule_letter(record.topic, record.payload));
+        let message = parse_refusal_letter(&world.recorder.history, record.topic, record.payload);
+        world.recorder.ledger.refusal_letters.extend(message);
     }
 }
 
 fn query(from: HistoryCursor) -> HistoryQuery {
     HistoryQuery {
-        filter: HistoryFilter { reads_bundles: true, ..HistoryFilter::topics(RULE_LETTERS) },
+        filter: HistoryFilter { reads_bundles: true, ..HistoryFilter::topics("$dead_letter/#") },
         from,
         until: u64::MAX,
         below: Vec::new(),

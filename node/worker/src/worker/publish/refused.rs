@@ -1,0 +1,222 @@
+//! Refused publishes. A client of MQTT 3.x cannot be told of a refusal [MQTT-3.3.5-2], and neither can the target of a bridge. Either
+//! would send the message again after a disconnect, without end, so by default it is acknowledged and becomes a dead letter.
+
+use holdfast_codec::{Publish, Qos, ReasonCode, Version};
+use holdfast_node_access::logins::ProviderReason;
+use holdfast_node_base::fault::Fault;
+use holdfast_node_base::feature::Feature;
+use holdfast_node_base::message::{LetterNote, Record};
+use holdfast_node_base::message_end::MessageEnd;
+use holdfast_node_base::refused_3x::Refused3x;
+use holdfast_node_base::topic::{bridge_state, dead_letter_source};
+use holdfast_node_channel::ConnectionKey;
+use holdfast_node_channel::delayed::DelayedSender;
+use holdfast_node_channel::dropped_messages::noted_topic;
+use holdfast_node_context::close::Close;
+use holdfast_node_ingress::Rejected;
+use holdfast_node_integration::refusal_letter::{Refusal, RefusalLetter};
+use holdfast_node_integration::topic_rules::Sender;
+use holdfast_node_session::{Ack, Session};
+
+use super::publisher::{AckForm, Publisher};
+use crate::worker::connection::connections::Connections;
+use crate::worker::reports::{drop_samples, refusals};
+
+/// The end of the reason for a disconnect.
+const ALTERNATIVE: &str =
+    "MQTT 3 cannot be told so; to drop such messages instead, set access.refused_3x = \"acknowledge\"";
+
+/// What the sender of a refused PUBLISH gets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Answer {
+    /// The Reason Code, or at QoS 0 nothing.
+    Told,
+    /// A disconnect.
+    Disconnected,
+    /// An acknowledgement as for a published message.
+    Acknowledged(MessageEnd),
+}
+
+/// Whether a Reason Code would not reach the sender of a message.
+pub(super) fn cannot_be_told(session: &Session) -> bool {
+    session.version < Version::V5 || session.client.integration.is_some()
+}
+
+/// The answer to a PUBLISH to `topic` that has failed a check.
+pub(super) fn answer(
+    conns: &mut Connections,
+    key: ConnectionKey,
+    publish: &Publish<'_>,
+    topic: &str,
+) -> Answer {
+    let (setting, fault) = (conns.env.settings.refused_3x, conns.env.settings.fault);
+    // Letters of letters could multiply in a ring of bridges.
+    let may_keep = conns.env.context.shared.allows(Feature::LetterNotes)
+        && dead_letter_source(topic).is_none()
+        && !Fault::RefusalDisconnects.is_in(fault);
+    let session = conns.open_session(key);
+    let is_bridge = session.client.integration.is_some();
+    let setting = match setting {
+        _ if Fault::AcknowledgeDenied.is_in(fault) => Refused3x::Acknowledge,
+        _ if is_bridge => Refused3x::Auto,
+        Refused3x::Auto if session.client.acknowledges_refused_3x() => Refused3x::Acknowledge,
+        setting => setting,
+    };
+    match MessageEnd::of_refusal(setting) {
+        _ if !cannot_be_told(session) => Answer::Told,
+        None => Answer::Disconnected,
+        Some(_) if publish.qos == Qos::AtMostOnce => Answer::Told,
+        Some(MessageEnd::DeadLetter) if !may_keep && is_bridge => Answer::Told,
+        Some(MessageEnd::DeadLetter) if !may_keep => Answer::Disconnected,
+        Some(end) => Answer::Acknowledged(end),
+    }
+}
+
+/// The names of a client for the topic rules.
+pub(super) fn sender_names(session: &Session) -> Sender<'_> {
+    let client = &session.client;
+    // The role of an integration takes its name for `${user}`, but a real user may have that name too.
+    let user = client.user().filter(|_| client.integration.is_none());
+    Sender { client_id: Some(&session.client_id), user, common_name: client.common_name() }
+}
+
+/// A client with the sources of its permissions, for a later check.
+pub(super) fn stored_sender(conns: &mut Connections, key: ConnectionKey) -> DelayedSender {
+    let address = conns.get(key).map(|conn| conn.peer.address().ip().to_string());
+    let session = conns.open_session(key);
+    let client = &session.client;
+    let names = sender_names(session);
+    DelayedSender {
+        client_id: names.client_id.map(str::to_owned),
+        user: names.user.map(str::to_owned),
+        common_name: names.common_name.map(str::to_owned),
+        address: address.filter(|_| client.integration.is_none()),
+        permissions: client.permissions(&session.client_id),
+        token_id: None,
+    }
+}
+
+impl Publisher {
+    /// Answers a PUBLISH whose message has failed a check. `delay` is in seconds.
+    pub(super) fn refuse_message(
+        &mut self,
+        conns: &mut Connections,
+        key: ConnectionKey,
+        publish: &Publish<'_>,
+        message: Record<'_>,
+        delay: Option<u32>,
+        rejected: &Rejected,
+    ) -> Result<(), Close> {
+        // A bridge of mosquitto publishes its state after each CONNACK. That is no message of a device, and must not end it.
+        let is_bridge_state = bridge_state::client_id(message.topic).is_some();
+        let is_forbidden = *rejected == Rejected::Forbidden;
+        let answer = answer(conns, key, publish, message.topic);
+        if answer == Answer::Told || is_bridge_state || !is_forbidden && publish.qos == Qos::AtMostOnce {
+            return self.refuse_publish(conns, key, publish);
+        }
+        let topic = noted_topic(message.topic);
+        let client = &conns.open_session(key).client;
+        let error = if is_forbidden {
+            format!("it may not publish to {topic}: {}", client.publish_refusal(topic))
+        } else {
+            format!("on {topic}, {rejected}")
+        };
+        if let Answer::Acknowledged(end) = answer {
+            let refusal = Refusal { message, delay, error: &error, is_whole: true };
+            let is_oversized = matches!(rejected, Rejected::PayloadTooLarge(_));
+            let refusal = if is_oversized { refusal.without_content() } else { refusal };
+            return self.acknowledge_refused(conns, key, publish, refusal, end);
+        }
+        let (provider, cause) = if is_forbidden {
+            ("roles", client.publish_cause(topic))
+        } else {
+            ("limits", rejected.cause(topic))
+        };
+        let reason = ProviderReason::failure(provider, cause, format!("{error}. {ALTERNATIVE}"));
+        self.disconnect_3x(conns, key, topic, reason, ReasonCode::NotAuthorized)
+    }
+
+    /// Answers the PUBLISH with which a bridge passes on a message that it has refused itself.
+    pub(super) fn refuse_for_bridge(
+        &mut self,
+        conns: &mut Connections,
+        key: ConnectionKey,
+        publish: &Publish<'_>,
+        record: Record<'_>,
+    ) -> Result<(), Close> {
+        let kept = Refusal::with_that_of_bridge(record, |refusal| {
+            let Answer::Acknowledged(end) = answer(conns, key, publish, refusal.message.topic) else {
+                return None;
+            };
+            Some(self.acknowledge_refused(conns, key, publish, refusal, end))
+        });
+        kept.flatten().unwrap_or_else(|| self.refuse_publish(conns, key, publish))
+    }
+
+    /// Acknowledges a message that is not published. A dead letter is committed first.
+    pub(super) fn acknowledge_refused(
+        &mut self,
+        conns: &mut Connections,
+        key: ConnectionKey,
+        publish: &Publish<'_>,
+        refusal: Refusal<'_>,
+        end: MessageEnd,
+    ) -> Result<(), Close> {
+        if end != MessageEnd::DeadLetter {
+            return self.refuse_publish(conns, key, publish);
+        }
+        conns.env.counters.publish_refused();
+        let sender = stored_sender(conns, key);
+        let integration = conns.open_session(key).client.integration.as_ref();
+        let name = integration.map_or(sender.name(), |bridge| &bridge.assignment.name).to_owned();
+        let source = conns.env.context.shared.dead_letters.get().source_of_sender(&name);
+        let stored = if refusal.is_whole { sender.to_bytes() } else { Vec::new() };
+        // The letter takes the way of the message, so the acknowledgement follows its commit, and QoS 2 stores it once.
+        let mut letter = RefusalLetter::new(source, refusal, conns.env.date());
+        let record =
+            letter.record(refusal.message, sender.names(), Some(LetterNote::Bounded { sender: &stored }));
+        self.store(conns, key, record, publish)
+    }
+
+    /// Refuses a PUBLISH for now, because it would add to one of the largest backlogs on nearly full disks.
+    #[cold]
+    pub(super) fn refuse_for_backlog(
+        &mut self,
+        conns: &mut Connections,
+        key: ConnectionKey,
+        publish: &Publish<'_>,
+    ) -> Result<(), Close> {
+        let session = conns.open_session(key);
+        if session.version == Version::V5 {
+            return self.refuse_with(conns, key, publish, ReasonCode::QuotaExceeded);
+        }
+        self.disconnect_unacknowledged(conns, key, ReasonCode::QuotaExceeded)
+    }
+
+    /// Disconnects a client for a refused message, and reports that.
+    pub(super) fn disconnect_3x(
+        &mut self,
+        conns: &mut Connections,
+        key: ConnectionKey,
+        topic: &str,
+        reason: ProviderReason,
+        code: ReasonCode,
+    ) -> Result<(), Close> {
+        refusals::report(conns, key, None, vec![reason]);
+        drop_samples::note_refused_publish(conns, key, topic);
+        self.disconnect_unacknowledged(conns, key, code)
+    }
+
+    /// Its earlier messages are acknowledged first, and later ones are not read. Otherwise each reconnect would store them again.
+    fn disconnect_unacknowledged(
+        &mut self,
+        conns: &mut Connections,
+        key: ConnectionKey,
+        code: ReasonCode,
+    ) -> Result<(), Close> {
+        conns.env.counters.publish_refused();
+        conns.open_session(key).inbound.await_disconnect();
+        // This acknowledgement is never sent. As a PUBREC it would end the state of a QoS 2 message whose first copy is stored.
+        self.settle_at_once(conns, key, AckForm { ack: Ack::PubAck, packet_id: 0 }, code)
+    }
+}
