@@ -103,6 +103,13 @@ groups:
         annotations:
           summary: "a node stores no new messages"
           description: "It has reached storage.bytes_max or storage.reserve_bytes. `holdfast status` says whether other nodes still store them."
+      - alert: HoldfastBacklogRefused
+        expr: max by (job, namespace, service, cluster) (holdfast_findings{code="backlog_refused"}) > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "the disks are nearly full, and messages for the largest backlogs are refused"
+          description: "`holdfast status` names the backlogs, and says how to free them."
       - alert: HoldfastSyncSlow
         expr: histogram_quantile(0.99, sum by (job, namespace, service, cluster, instance, le) (rate(holdfast_fsync_seconds_bucket[5m]))) > 0.1 unless on (job, namespace, service, cluster) holdfast_findings_muted{code="disk_slow"} == 1
         for: 2m
@@ -304,7 +311,7 @@ groups:
           description: "`holdfast audit` shows the backups that have reported a failure."
       # The findings that need a person and have no alert of their own.
       - alert: HoldfastNeedsAttention
-        expr: max by (job, namespace, service, cluster, code) (holdfast_findings{code=~"reshaping|node_down|copies_missing|replacement_blocked|no_node_for_replica|moves_paused|disk_low|disk_slow|unsafe_fsync|messages_lost|two_nodes|seeds_missing|cannot_restart|link_files|link_refused|link_down|link_key_change|few_zones|few_partitions|few_session_groups|unrouted_filters|uneven_clients|versions_differ|certificate_ends|mass_disconnect|refusals|provider_unusable|role_ambiguous|publish_refused|client_behind|delivery_behind|outputs_wait|messages_dropped|backlog_fills_disk|history_kept|messages_removed|shared_dead_letters|dead_letters|integration_failing|integration_when_errors|integration_paused|group_behind|group_lost"}) > 0 unless on (job, namespace, service, cluster, code) holdfast_findings_muted == 1
+        expr: max by (job, namespace, service, cluster, code) (holdfast_findings{code=~"reshaping|node_down|copies_missing|replacement_blocked|no_node_for_replica|moves_paused|disk_low|disk_slow|unsafe_fsync|messages_lost|two_nodes|seeds_missing|cannot_restart|link_files|link_refused|link_down|link_key_change|few_zones|few_partitions|few_session_groups|unrouted_filters|uneven_clients|versions_differ|certificate_ends|mass_disconnect|refusals|provider_unusable|role_ambiguous|publish_refused|client_behind|delivery_behind|outputs_wait|messages_dropped|backlog_fills_disk|history_kept|messages_removed|shared_dead_letters|dead_letters|refused_dead_letters|integration_failing|integration_when_errors|integration_paused|group_behind|group_lost"}) > 0 unless on (job, namespace, service, cluster, code) holdfast_findings_muted == 1
         for: 2m
         labels: {severity: warning}
         annotations:

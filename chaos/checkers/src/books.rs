@@ -70,8 +70,6 @@ pub struct Account {
     entries: BTreeMap<u64, Entry>,
     /// Payloads that were never published for this consumer.
     foreign: Vec<String>,
-    /// Drops that the broker has counted. A counter does not say which messages they were.
-    counted_drops: usize,
     /// Messages that changes have announced to give up.
     announced: usize,
 }
@@ -79,7 +77,7 @@ pub struct Account {
 impl Account {
     /// An account without messages.
     pub fn new(guarantee: Guarantee) -> Self {
-        Self { guarantee, entries: BTreeMap::new(), foreign: Vec::new(), counted_drops: 0, announced: 0 }
+        Self { guarantee, entries: BTreeMap::new(), foreign: Vec::new(), announced: 0 }
     }
 
     /// Notes a message before it is published.
@@ -102,15 +100,9 @@ impl Account {
         }
     }
 
-    /// Notes drops that the broker has counted with a reason that the manual allows.
-    pub fn count_drops(&mut self, count: usize) {
-        self.counted_drops += count;
-    }
-
     /// Ends the entitlement to all messages so far. The caller has seen the earlier ones settle before the cause began.
     pub fn excuse_all(&mut self) {
         self.entries.values_mut().for_each(|entry| entry.is_excused = true);
-        self.counted_drops = 0;
     }
 
     /// Ends the entitlement to one message, such as one that expires.
@@ -143,7 +135,7 @@ impl Account {
     /// Whether the messages below this number have settled.
     pub fn is_settled_below(&self, end: u64) -> bool {
         let count = |is: fn(&Entry) -> bool| self.entries.range(..end).filter(|(_, entry)| is(entry)).count();
-        count(Entry::is_owed) <= self.counted_drops && count(Entry::is_given_up) <= self.announced
+        count(Entry::is_owed) == 0 && count(Entry::is_given_up) <= self.announced
     }
 
     /// The account of a cluster that is restored from a backup that has just ended. `acknowledged` is from its beginning.
@@ -161,9 +153,7 @@ impl Account {
         let acknowledged = self.acknowledged().len();
         let letters = self.matching(|entry| entry.has_dead_letter).count();
         let excused = self.matching(Entry::is_missing).count();
-        format!(
-            "{acknowledged} acknowledged, {letters} dead letters, {excused} no longer owed or counted as dropped"
-        )
+        format!("{acknowledged} acknowledged, {letters} dead letters, {excused} no longer owed")
     }
 
     /// Describes each violation of the promise.
@@ -181,11 +171,7 @@ impl Account {
             found
                 .extend((!first.is_empty()).then(|| format!("{} {what}, such as {first:?}", messages.len())));
         };
-        if self.matching(Entry::is_owed).count() > self.counted_drops {
-            let what =
-                format!("acknowledged messages are missing ({} drops were counted)", self.counted_drops);
-            report(&what, self.matching(Entry::is_owed).collect());
-        }
+        report("acknowledged messages are missing", self.matching(Entry::is_owed).collect());
         if self.guarantee == Guarantee::ExactlyOnce {
             let both =
                 self.matching(|entry| entry.deliveries > 0 && entry.has_dead_letter && !entry.may_repeat);
@@ -223,14 +209,11 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_message_needs_a_dead_letter_or_a_counted_drop() {
+    fn a_missing_message_needs_a_dead_letter() {
         let mut account = account(&["1"]);
-        account.count_drops(1);
-        assert_eq!(
-            account.violations(),
-            ["2 acknowledged messages are missing (1 drops were counted), such as [2, 3]"]
-        );
+        assert_eq!(account.violations(), ["2 acknowledged messages are missing, such as [2, 3]"]);
         account.receive(b"2", Receipt::DeadLetter);
+        account.receive(b"3", Receipt::DeadLetter);
         assert!(account.violations().is_empty());
     }
 
@@ -291,9 +274,6 @@ mod tests {
     fn a_restore_owes_what_was_acknowledged_before_the_backup_and_may_repeat_it() {
         let mut restored = account(&["1"]).after_restore(&[1, 2].into());
         restored.receive(b"1", Receipt::Delivery);
-        assert_eq!(
-            restored.violations(),
-            ["1 acknowledged messages are missing (0 drops were counted), such as [2]"]
-        );
+        assert_eq!(restored.violations(), ["1 acknowledged messages are missing, such as [2]"]);
     }
 }

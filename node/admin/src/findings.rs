@@ -133,7 +133,7 @@ finding_codes! {
     ClientIdConflict = "client_id_conflict", Warn, Acceptable, [],
         "Connections with the same client id disconnect each other. Give each device or process its own id.";
     PublishRefused = "publish_refused", Warn, Acceptable, [],
-        "They send the message again after each reconnect, and their later messages wait. `holdfast refusals` has the causes. Allow the topics, or drop such messages with access.refused_3x = \"acknowledge\".";
+        "They send the message again after each reconnect, and their later messages wait. `holdfast refusals` has the causes. Allow the topics. With access.refused_3x = \"auto\" such messages become dead letters, and \"acknowledge\" drops them.";
     ClientReconnecting = "client_reconnecting", Warn, Acceptable, [],
         "The client's events say why each connection ended, and a capture shows its packets.";
     DeliveryBehind = "delivery_behind", Warn, Acceptable, [],

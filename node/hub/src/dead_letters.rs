@@ -21,7 +21,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(3);
 /// Time for which the bounded letters exceed their room before the oldest go. Meanwhile all nodes count the last release.
 const OVERFLOW_TIME: Duration = Duration::from_secs(3);
 /// Sources of bounded letters, at most. Clients choose their names, and the status of each node lists them.
-const BOUNDED_SOURCES_MAX: usize = 256;
+const BOUNDED_SOURCES_MAX: usize = 2_048;
 
 /// What this node has to do about dead letters.
 #[derive(Debug, Default)]

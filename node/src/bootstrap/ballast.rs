@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use holdfast_node_config::Config;
 use rustix::fs::{FallocateFlags, fallocate};
 
-use super::disk_size::{BALLAST_FILE, DiskBytes};
+use super::disk_bytes::{BALLAST_FILE, DiskBytes};
 
 /// A smaller store gets none: to free it would not help.
 const STORE_BYTES_MIN: u64 = 8 << 20;

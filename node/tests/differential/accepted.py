@@ -114,11 +114,6 @@ ACCEPTED = {
         Reason.SAFETY,
         "No client may forge what the broker publishes. Holdfast has more such prefixes than `$SYS`.",
         [Publish("a", "$events/~", qos=1)]),
-    "refused-3x": Accepted(
-        Reason.GUARANTEE,
-        "A server may acknowledge a forbidden message of 3.x, or close the connection [MQTT-3.3.5-2]. Holdfast acknowledges only "
-        'what it has stored. The test sets `access.refused_3x = "acknowledge"`.',
-        [Connect("a", version=4), Publish("a", "$SYS/~", qos=1)]),
 
     # Subscriptions
     "overlapping-subscriptions": Accepted(

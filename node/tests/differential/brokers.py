@@ -22,8 +22,6 @@ max_topic_alias 32
 max_inflight_messages 1000
 max_packet_size 8388608
 """
-# The settings that remove other accepted differences, by the names of those.
-HOLDFAST_ALIGNMENT = {"refused-3x": 'access.refused_3x = "acknowledge"'}
 # `user` matters only to root, who would otherwise lose access to the directory.
 MOSQUITTO_SETTINGS = """
 allow_anonymous true
@@ -79,8 +77,7 @@ class Mosquitto(Broker):
 @contextlib.contextmanager
 def start_brokers(nodes: int, settings: Sequence[str] = (), without: str | None = None) -> Iterator[Brokers]:
     """`settings` add or replace lines of Holdfast's configuration. The difference `without` is not removed by a setting."""
-    alignment = [line for name, line in HOLDFAST_ALIGNMENT.items() if name != without]
-    lines = {line.partition("=")[0].strip(): line for line in (*HOLDFAST_SETTINGS.splitlines(), *alignment, *settings)}
+    lines = {line.partition("=")[0].strip(): line for line in (*HOLDFAST_SETTINGS.splitlines(), *settings)}
     with contextlib.ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="differential-")))
         mosquitto = Mosquitto(directory, MOSQUITTO_SETTINGS + ("" if without == "default-limits" else MOSQUITTO_ALIGNMENT))

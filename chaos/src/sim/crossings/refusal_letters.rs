@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use holdfast_node_base::logged_message::LoggedMessage;
+use holdfast_node_base::topic::REFUSED_LETTERS;
 use holdfast_node_channel::history::{
     HistoryCursor, HistoryError, HistoryFilter, HistoryPage, HistoryQuery, HistoryRequest,
 };
@@ -12,7 +13,8 @@ use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::dead_letters::{LetterOffsets, LetterQuery};
 
 use super::questions::answer;
-use crate::sim::consumer::parse_refusal_letter;
+use crate::sim::consumer::{RULE_LETTERS, parse_refusal_letter};
+use crate::sim::features::{cannot_be_told, may_delay};
 use crate::sim::world::World;
 
 /// Letters of one page, at most.
@@ -20,6 +22,19 @@ const PAGE_MESSAGES_MAX: usize = 50;
 
 /// Enters the owed letters into the ledger.
 pub(super) fn read_owed(world: &mut World) {
+    let senders = world
+        .recorder
+        .history
+        .publishers
+        .iter()
+        .filter(|facts| cannot_be_told(&facts.name) || may_delay(facts));
+    let filters = Vec::from_iter(senders.map(|facts| format!("{REFUSED_LETTERS}{}/#", facts.name)));
+    for filter in filters.iter().map(String::as_str).chain([RULE_LETTERS]) {
+        read_source(world, filter);
+    }
+}
+
+fn read_source(world: &mut World, filter: &str) {
     let mut from = Some(HistoryCursor::default());
     while let Some(cursor) = from {
         let page: Option<HistoryPage> = answer(world, "a page of dead letters", |node, reply| {
@@ -29,7 +44,7 @@ pub(super) fn read_owed(world: &mut World) {
                     let _ = reply.send(page);
                 }
             });
-            node.ask_history(HistoryRequest::Page(Box::new(query(cursor.clone())), reply));
+            node.ask_history(HistoryRequest::Page(Box::new(query(filter, cursor.clone())), reply));
         });
         let Some(page) = page else { return };
         enter_owed(world, &page.messages);
@@ -55,9 +70,9 @@ fn enter_owed(world: &mut World, letters: &[LoggedMessage]) {
     }
 }
 
-fn query(from: HistoryCursor) -> HistoryQuery {
+fn query(filter: &str, from: HistoryCursor) -> HistoryQuery {
     HistoryQuery {
-        filter: HistoryFilter { reads_bundles: true, ..HistoryFilter::topics("$dead_letter/#") },
+        filter: HistoryFilter { reads_bundles: true, ..HistoryFilter::topics(filter) },
         from,
         until: u64::MAX,
         below: Vec::new(),

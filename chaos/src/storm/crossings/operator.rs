@@ -15,22 +15,11 @@ use crate::wait::wait_until;
 
 /// An action that ends an entitlement is left out if the earlier messages have not settled within this time.
 const SETTLE_MAX: Duration = Duration::from_secs(2);
-/// The reason with which a shared subscription may drop a message of a member that has lost its permission.
-const DROPS: &str = "holdfast_messages_dropped_total{reason=\"not_authorized\"}";
-/// Time until a drop shows in the metrics.
-const COUNT_DELAY: Duration = Duration::from_millis(1_500);
-const METRICS_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) struct Operator<'a> {
     pub(super) world: &'a World,
     pub(super) context: &'a StormContext<'a>,
     pub(super) seed: Seed,
-}
-
-/// The counter of drops of one process.
-struct DropCount {
-    pid: u32,
-    drops: usize,
 }
 
 impl Operator<'_> {
@@ -44,7 +33,7 @@ impl Operator<'_> {
             (QUEUE, _) => self.withdraw_role(part)?,
             (SHARE, 0) if self.seed.below(2) == 0 => self.set_policy(SHARE)?,
             (SHARE, 0) => self.change(&format!("DELETE shared_policies/{SHARE}"), Value::Null)?,
-            (SHARE, _) => self.withdraw_role_and_count_drops(part)?,
+            (SHARE, _) => self.withdraw_role(part)?,
             (RULED, 0) => self.change("DELETE access/topic_rules/ruled", Value::Null)?,
             (RULED, divisor) => {
                 let require = format!("int(payload) % {} != 0", divisor + 4);
@@ -126,37 +115,6 @@ impl Operator<'_> {
         self.change(&request, json!({ "roles": [] }))?;
         self.wait_a_while();
         self.change(&request, json!({ "roles": [parts::role_of(user)] }))
-    }
-
-    fn withdraw_role_and_count_drops(&mut self, part: &Part) -> io::Result<()> {
-        let Some(before) = self.drop_counts().filter(|_| self.wait_until_settled(part)) else {
-            return Ok(());
-        };
-        self.withdraw_role(part)?;
-        self.context.sleep(COUNT_DELAY);
-        let pids = |counts: &[DropCount]| counts.iter().map(|count| count.pid).collect::<Vec<_>>();
-        let sum = |counts: &[DropCount]| counts.iter().map(|count| count.drops).sum::<usize>();
-        let after = self.drop_counts().filter(|after| pids(after) == pids(&before));
-        for account in self.world.books().accounts_of(part) {
-            match &after {
-                Some(after) => account.count_drops(sum(after) - sum(&before)),
-                // A process has taken its counter with it.
-                None => account.excuse_all(),
-            }
-        }
-        Ok(())
-    }
-
-    /// `None`: a member does not answer.
-    fn drop_counts(&self) -> Option<Vec<DropCount>> {
-        let count = |index| {
-            let node = self.context.node(index);
-            let pid = node.pid()?;
-            let (_, text) = node.request("GET /metrics", METRICS_TIMEOUT).ok()?;
-            let drops = text.lines().find_map(|line| line.strip_prefix(DROPS))?.trim().parse().ok()?;
-            (node.pid() == Some(pid)).then_some(DropCount { pid, drops })
-        };
-        self.context.cluster.members().into_iter().map(count).collect()
     }
 
     /// Carries out an action after which the messages of its time are no longer owed.

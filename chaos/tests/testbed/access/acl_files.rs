@@ -3,9 +3,10 @@
 use serde_json::json;
 
 use super::site::{BANNED, Files, PASSWORD, SERVER_UNAVAILABLE};
-use crate::helpers::cluster::{Node, node};
+use crate::helpers::cluster::{Node, node, seconds};
 use crate::helpers::packets::message;
-use crate::helpers::users::NOT_AUTHORIZED;
+use crate::helpers::sessions::leave_session;
+use crate::helpers::users::{NOT_AUTHORIZED, mentions};
 
 const ACL: &str = "
 user ann
@@ -83,4 +84,53 @@ fn the_refusal_of_a_blocked_user_names_that_user() {
     node.put("access/blocks/user/ann", json!({}));
     assert_eq!(node.client("pump").user(&ann).connack_code(), BANNED);
     assert_eq!(node.refusal_with("it is blocked")["user"], "ann");
+}
+
+/// A node at which bob has a durable subscription, and the file of whose rules can be edited.
+fn site_with_backlog(settings: &str) -> (Node, impl Fn(&str)) {
+    let files = Files::new();
+    files.write_users("users", &["ann", "bob"]).write("acl", ACL);
+    let node =
+        node(&files.settings(&format!(
+            "access = {{ password_file = \"~/users\", acl_file = \"~/acl\" }}\n{settings}"
+        )));
+    leave_session(node.client("pump").login("bob", PASSWORD), "own/#");
+    node.client("").login("ann", PASSWORD).connect().publish("own/a", "before");
+    let edited = node.clone();
+    (node, move |rules: &str| {
+        files.write("acl", rules);
+        edited.testbed().reload_access(0);
+        edited.sleep(seconds(1));
+    })
+}
+
+#[test]
+fn a_backlog_outlasts_a_typo_in_the_file() {
+    for reconnects in [false, true] {
+        let (node, edit) = site_with_backlog("");
+        edit(&ACL.replace("own/#", "onw/#"));
+        let pump = node.client("pump").login("bob", PASSWORD).durable();
+        let mut device = pump.connect();
+        node.client("").login("ann", PASSWORD).connect().publish("own/b", "meanwhile");
+        node.sleep(seconds(20));
+        device.expect_nothing();
+        if reconnects {
+            device.disconnect();
+        }
+        edit(ACL);
+        let mut device = if reconnects { pump.connect() } else { device };
+        assert_eq!(device.payloads(2), ["before", "meanwhile"]);
+        device.expect_nothing();
+    }
+}
+
+#[test]
+fn beyond_the_history_an_edit_gives_the_backlog_up_and_an_event_says_so() {
+    let (node, edit) = site_with_backlog("retention.age = \"1m\"");
+    edit(&ACL.replace("own/#", "onw/#"));
+    let mut device = node.client("pump").login("bob", PASSWORD).durable().connect();
+    node.sleep(seconds(120));
+    node.get_until("clients/pump/events", |events| mentions(events, "own/a"));
+    edit(ACL);
+    device.expect_nothing();
 }

@@ -7,7 +7,7 @@ use super::site::{Files, PASSWORD, SERVER_UNAVAILABLE, Session, visit};
 use crate::helpers::client::Connect;
 use crate::helpers::cluster::{Node, node, nodes, nodes_with, seconds};
 use crate::helpers::packets::{Properties, message};
-use crate::helpers::sessions::subscriber;
+use crate::helpers::sessions::{leave_session, subscriber};
 use crate::helpers::users::{NOT_AUTHORIZED, allow, merged};
 
 const TOPIC_ALIAS: u8 = 0x23;
@@ -194,4 +194,28 @@ fn a_session_is_deleted_for_another_user_only_when_no_node_has_its_owner() {
     for pump in pumps(&third, "bob") {
         assert_eq!(third.until(|| visit(pump.clone()), |session| *session != Refused), New);
     }
+}
+
+#[test]
+fn a_session_outlasts_the_renaming_of_its_listener_and_no_other_change_deletes_it() {
+    let (files, all) = site::<3>();
+    let rename = |name: &str, fields: &str| {
+        let settings = format!(
+            "partitions = 4\nsession_groups = 2\n{}",
+            files.listeners(&[LISTENERS[0], (name, fields)])
+        );
+        for node in &all {
+            node.stop();
+            node.testbed().set_settings(node.at, &settings);
+            node.start();
+        }
+    };
+    leave_session(at(&all[0], "other", "pump", Some("ann")), "valve");
+    at(&all[0], "inside", "", None).connect().publish("valve", "open");
+    for fields in [r#"password_file = "~/users""#, r#"password_file = "~/others", mount_point = "m/""#] {
+        rename("new", fields);
+        assert_eq!(visit(at(&all[1], "new", "pump", Some("ann"))), Refused, "{fields}");
+    }
+    rename("new", r#"password_file = "~/others""#);
+    assert_eq!(at(&all[2], "new", "pump", Some("ann")).durable().connect().payloads(1), ["open"]);
 }

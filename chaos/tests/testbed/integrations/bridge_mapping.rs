@@ -7,6 +7,7 @@ use super::site::{mistake, subscriber};
 use super::values::mentions;
 use crate::helpers::cluster::node;
 use crate::helpers::packets::{PUBACK, Properties, message};
+use crate::helpers::users::allow;
 
 #[test]
 fn a_mistake_is_refused_when_it_is_saved() {
@@ -70,7 +71,8 @@ fn events_cross_the_bridge_under_a_prefix() {
 }
 
 #[test]
-fn unusable_messages_of_the_target_are_acknowledged_in_order_and_dropped() {
+fn unusable_messages_of_the_target_are_acknowledged_in_order_and_those_that_it_has_asked_for_are_dead_letters()
+ {
     for version in [4, 5] {
         let node = node("");
         let hub = Listener::new(&node, "hub");
@@ -94,7 +96,8 @@ fn unusable_messages_of_the_target_are_acknowledged_in_order_and_dropped() {
         }
         peer.publish(message("other", "").qos(2));
         assert_eq!(here.payloads(2), ["first", "last"]);
-        bridge.wait_for_counts(json!({ "skipped": 7, "delivered": 2 }));
+        bridge.wait_for_counts(json!({ "skipped": 2, "dead_letter": 5, "delivered": 2 }));
+        assert_eq!(node.all_items("dead_letters/refused:bridge").len(), 5);
     }
 }
 
@@ -114,4 +117,24 @@ fn a_control_character_from_the_target_is_dropped_and_stops_nothing() {
     peer.publish(message("t", "good"));
     assert_eq!(reader.message().text(), "good");
     bridge.wait(|status| mentions(status, "mqtt.allow_control_characters"));
+}
+
+#[test]
+fn a_forbidden_message_of_the_target_is_published_by_a_retry_once_the_role_allows_it() {
+    let node = node("allow_anonymous = true");
+    let hub = Listener::new(&node, "hub");
+    node.put("access/roles/anonymous", allow(&["#"]));
+    node.put("access/roles/inward", allow(&["t/open"]));
+    let mut reader = subscriber(&node, "t/#");
+    bridge(&node, &[], &["t/#"], json!({ "role": "inward" }));
+    let peer = hub.accept();
+    peer.answer_subscribe(2);
+    peer.publish(message("t/closed", "kept").qos(2)).publish(message("t/open", "first"));
+    assert_eq!(reader.payloads(1), ["first"]);
+    let retry = || node.post("dead_letters/refused:bridge/retry", json!({}));
+    assert_eq!(retry(), json!({ "retried": 0, "refused": 1 }));
+    node.put("access/roles/inward", allow(&["t/#"]));
+    assert_eq!(retry(), json!({ "retried": 1, "refused": 0 }));
+    let retried = reader.message();
+    assert_eq!((&*retried.topic, &*retried.text()), ("t/closed", "kept"));
 }

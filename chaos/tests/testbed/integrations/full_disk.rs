@@ -153,7 +153,8 @@ fn the_health_names_a_rule_whose_outputs_are_larger_than_their_sources() {
     assert_advice_names_integration(node, "larger than their sources", "seek past it");
     // Several rounds of retention.
     for _ in 0..25 {
-        assert!(number(&own_row()["storage"]["message_bytes"]) < ceiling);
+        let row = own_row();
+        assert!(number(&row["storage"]["message_bytes"]) < ceiling, "{ceiling}: {row}");
         node.sleep(seconds(5));
     }
     assert!((1..COUNT).contains(&number(&out.status()["messages"]["delivered"])));

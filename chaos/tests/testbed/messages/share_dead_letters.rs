@@ -1,11 +1,15 @@
 //! Which jobs of a shared subscription become dead letters, and what becomes of those.
 
+use std::time::Duration;
+
+use holdfast_chaos::sim::ApiRequest;
 use serde_json::{Value, json};
 
 use super::helpers::observers::counted;
 use super::helpers::queue::{Queue, dead_letters, refuse};
-use super::helpers::receivers::{messages, numerals, topics};
-use crate::helpers::answers::{finding, text};
+use super::helpers::receivers::{messages, numerals, sorted, topics};
+use crate::helpers::answers::{finding, sum, text};
+use crate::helpers::client::Client;
 use crate::helpers::cluster::{node, seconds};
 use crate::helpers::packets::{Message, PUBACK, Properties, message};
 use crate::helpers::recording::Series;
@@ -220,4 +224,103 @@ fn reading_a_dead_letter_needs_the_permission_for_its_original_topic() {
     assert_eq!(counted(&node, &series, "holdfast_shared_dead_letters_total"), 2);
     assert_eq!(topics(&mut reader, 1), ["$dead_letter_shared/crew/open/a"]);
     reader.expect_nothing();
+}
+
+#[test]
+fn without_a_policy_the_qos_2_jobs_of_a_clean_member_that_dies_are_dead_letters() {
+    let mut queue = Queue::new();
+    let (mut dying, mut other) = (queue.join_clean(0, 2), queue.subscribed(&queue.nodes[1].client(""), 2));
+    queue.nodes[2].publish_all(numerals(0..10).iter().map(|job| message("jobs/a", job).qos(2)));
+    let (held, done) = (dying.drain().len(), other.drain());
+    drop(dying);
+    queue.until(Queue::dead_letters, |letters| letters.len() == held);
+    other.expect_nothing();
+    assert_eq!(queue.retry()["retried"], held);
+    let all = done.iter().map(Message::text).chain(other.payloads(held));
+    assert_eq!((held, sorted(all)), (5, numerals(0..10)));
+}
+
+#[test]
+fn without_a_policy_a_large_job_goes_to_a_member_that_takes_it_or_is_a_dead_letter() {
+    let mut queue = Queue::new();
+    let mut small = queue.subscribed(&queue.nodes[0].client("").number(MAXIMUM_PACKET_SIZE, 256), 1);
+    let mut large = queue.subscribed(&queue.nodes[1].client("").number(MAXIMUM_PACKET_SIZE, 2_000), 1);
+    let publish = |queue: &Queue, bytes, count| {
+        queue.nodes[2].publish_all(vec![message("jobs/a", vec![0; bytes]); count])
+    };
+    publish(&queue, 300, 10);
+    assert_eq!((large.drain().len(), small.drain().len()), (10, 0));
+    publish(&queue, 3_000, 1);
+    assert_eq!(queue.await_dead_letter()["reason"], "too_large");
+}
+
+/// A queue with so many dead letters, and its member, which from now on acknowledges each job.
+fn queue_with_letters(count: usize) -> (Queue, Client) {
+    let mut queue = Queue::new().with_policy(json!({}));
+    let mut member = queue.join(0, 1);
+    queue.publish(&numerals(0..count));
+    for _ in 0..count {
+        let job = member.message();
+        refuse(&mut member, &job);
+    }
+    queue.until(
+        |queue| queue.nodes[0].all_items("dead_letters/share:crew").len(),
+        |letters| *letters == count,
+    );
+    queue.await_status(json!({ "unacknowledged": 0, "waiting": 0 }));
+    member.disconnect();
+    let member = queue.nodes[0].client("member-0").durable().connect();
+    (queue, member)
+}
+
+fn retry_request() -> ApiRequest {
+    ApiRequest::new("POST", "dead_letters/share:crew/retry").json(&json!({}))
+}
+
+#[test]
+fn retries_at_all_nodes_at_once_send_each_letter_once_and_again_sends_it_again() {
+    let (queue, mut member) = queue_with_letters(300);
+    let retries = Vec::from_iter(queue.nodes.iter().map(|node| node.begin(retry_request())));
+    retries.iter().for_each(|retry| assert_eq!(queue.nodes[0].finish(retry).status, 200));
+    assert_eq!(member.drain().len(), 300);
+    queue.nodes[1].post("dead_letters/share:crew/retry", json!({ "again": true }));
+    assert_eq!(member.drain().len(), 300);
+}
+
+#[test]
+fn a_retry_that_fails_half_way_and_is_repeated_sends_each_letter_once() {
+    let (queue, mut member) = queue_with_letters(300);
+    member.disconnect();
+    let _unanswered = queue.nodes[2].begin(retry_request());
+    let ends = || sum(&queue.nodes[0].get("cluster")["partitions"], "next_offset");
+    let before = ends();
+    while ends() == before {}
+    queue.nodes[2].kill();
+    queue.nodes[2].start();
+    queue.nodes.settle();
+    assert_ne!(queue.retry()["retried"], 0, "the first retry had stored all its marks");
+    assert_eq!(queue.nodes[0].client("member-0").durable().connect().drain().len(), 300);
+}
+
+#[test]
+fn a_planned_move_of_the_dispatcher_under_load_repeats_nothing() {
+    let queue = Queue::new();
+    let dispatcher = || queue.status()["node"].clone();
+    queue.join(0, 1).disconnect();
+    let from = queue.nodes.numbered(&dispatcher()).at;
+    let others = queue.nodes.except(&[from]);
+    let mut members = Vec::from_iter(others.iter().map(|node| queue.subscribed(&node.client(""), 1)));
+    let mut publisher = others[0].client("").connect();
+    for burst in 0..300 {
+        if burst == 100 {
+            others[0].testbed().hand_over(from);
+        }
+        publisher.publish_all(
+            numerals(10 * burst..10 * burst + 10).iter().map(|job| message(&format!("jobs/{job}"), job)),
+        );
+        others[0].sleep(Duration::from_millis(10));
+    }
+    assert_ne!(dispatcher(), from + 1);
+    let done = members.iter_mut().flat_map(Client::drain).map(|job| job.text());
+    assert!(sorted(done) == sorted(numerals(0..3_000)));
 }

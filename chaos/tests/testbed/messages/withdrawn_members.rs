@@ -115,7 +115,7 @@ fn a_member_that_is_closed_for_good_keeps_only_what_was_sent_to_it() {
 }
 
 #[test]
-fn a_sent_message_of_a_member_that_returns_without_its_role_is_a_dead_letter_or_a_counted_drop() {
+fn a_sent_message_of_a_member_that_returns_without_its_role_is_a_dead_letter() {
     let series = Series::begin();
     for (has_policy, drops) in [(true, 1), (false, 2)] {
         let mut share = Share::new();
@@ -142,7 +142,7 @@ fn a_sent_message_of_a_member_that_returns_without_its_role_is_a_dead_letter_or_
         operator.put("access/roles/only", allow(&["#"]));
         assert_eq!(member.payloads(1), ["0 1"]);
         let letters = dead_letters(&operator, "crew");
-        assert_eq!(letters.len(), usize::from(has_policy));
+        assert_eq!(letters.len(), 1);
         for letter in letters {
             assert_eq!(
                 ["reason", "member", "status"].map(|name| text(&letter[name])),

@@ -255,3 +255,19 @@ fn a_node_that_missed_the_restart_of_the_others_takes_their_shorter_downtime() {
     assert!(log.text().contains("this node takes their time"));
     assert_eq!(log.text().matches("stops serving").count(), 1, "the others go on");
 }
+
+#[test]
+fn one_start_with_a_clock_that_is_years_ahead_deletes_nothing() {
+    for site in [Site::new::<1>(0), Site::new::<3>(0)] {
+        site.leave_session();
+        site.nodes.iter().for_each(Node::kill);
+        site.set_clocks(10 * YEAR);
+        site.nodes.iter().for_each(|node| node.testbed().restart(node.at));
+        site.last().sleep(seconds(20));
+        let (status, reasons) = site.last().call("GET", "/readyz", Value::Null);
+        assert!(status == 503 && reasons.to_string().contains("stopped for 3650 days"), "{reasons}");
+        site.set_clocks(0);
+        site.nodes.iter().for_each(Node::wait_until_ready);
+        site.assert_session_is_kept();
+    }
+}

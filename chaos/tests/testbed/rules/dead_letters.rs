@@ -94,3 +94,30 @@ fn a_rule_can_drop_instead_and_an_unknown_name_is_an_error() {
     assert!(topics(&node, LETTERS).is_empty());
     assert_eq!(node.call("POST", "access/topic_rules/unknown/dead_letters/retry", json!({})).0, 404);
 }
+
+#[test]
+fn retained_values_that_are_retried_one_by_one_keep_their_places_in_time() {
+    for order in [[0, 1], [1, 0]] {
+        let [first, second, third] = nodes("");
+        require(&first, TYPO);
+        second
+            .client("pump")
+            .version(4)
+            .connect()
+            .publish_all([1, 20].map(|value| reading("t/a", value).retained()));
+        require(&first, MEANT);
+        let letters = first.all_items(LETTERS);
+        for (node, at) in [&second, &third].into_iter().zip(order) {
+            let position = &letters[at]["position"];
+            assert_eq!(
+                node.post(&format!("{LETTERS}/retry"), json!({ "from": position, "to": position }))["retried"],
+                1
+            );
+        }
+        assert_eq!(
+            first.client("reader").connect().subscribe("t/#", 0).payloads(1),
+            [r#"{"c":20}"#],
+            "{order:?}"
+        );
+    }
+}

@@ -199,7 +199,7 @@ fn the_role_of_a_bridge_applies_to_the_target() {
     remote.send(["0/door", "soon/lamp", "0/lamp"].map(|rest| message(&format!("far/{rest}"), rest)));
     let arrived = reader.message();
     assert_eq!((&*arrived.topic, &*arrived.text()), ("lamp", "0/lamp"));
-    remote.bridge.wait(|status| status["messages"]["skipped"] == 2);
+    remote.bridge.wait(|status| status["messages"]["dead_letter"] == 2);
 }
 
 #[test]

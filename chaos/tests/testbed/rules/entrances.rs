@@ -129,7 +129,7 @@ fn the_message_of_a_bridge_is_checked() {
     let (node, _) = site();
     let remote = RemoteBroker::start(&node, json!({ "role": "strict", "in": [{ "filter": "bridge/#" }] }));
     remote.send(messages("bridge"));
-    let status = remote.bridge.wait(|status| status["messages"]["skipped"] == REFUSED_CASES);
+    let status = remote.bridge.wait(|status| status["messages"]["dead_letter"] == REFUSED_CASES);
     for cause in ["RETAIN", "payload_bytes_max", "topic rule ruled"] {
         assert!(mentions(&status["errors"], cause), "{cause}: {status}");
     }

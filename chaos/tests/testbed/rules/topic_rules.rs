@@ -206,7 +206,7 @@ fn a_bridge_makes_a_dead_letter_of_a_refused_message_and_continues() {
     assert_eq!(arrived.text(), "good");
     assert_eq!(arrived.properties.user("holdfast-user"), None);
     assert_eq!(arrived.properties.user("holdfast-client-id").unwrap(), "$integration/bridge");
-    remote.bridge.wait(|status| status["messages"]["skipped"] == 2);
+    remote.bridge.wait(|status| status["messages"]["dead_letter"] == 2);
     assert_eq!(topics(&first, "access/topic_rules/main/dead_letters"), ["t"; 2]);
 }
 

@@ -28,6 +28,8 @@ pub struct IntegrationSetup {
     pub differing: Mutex<Vec<u64>>,
     /// Whether the first check has ended.
     pub checked: AtomicBool,
+    /// Held during a retry of dead letters, so that the next one counts only what is left.
+    pub retry_turn: tokio::sync::Mutex<()>,
     /// Set until all integrations of a restored backup are paused.
     pub paused_start: Mutex<Option<PausedStart>>,
 }

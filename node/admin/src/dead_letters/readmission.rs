@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use axum::http::StatusCode;
 use holdfast_node_access::{FoundCredential, SecurityContext};
 use holdfast_node_base::cluster_time;
 use holdfast_node_base::feature::Feature;
@@ -55,9 +54,9 @@ impl Readmission {
     ) -> Result<Option<Vec<u8>>, Problem> {
         let record = letter.record();
         let Some(message) = RefusedMessage::of(record) else { return Ok(None) };
+        // A leader of the release before would let it replace a newer value.
         if message.retain && !self.shared.allows(Feature::LetterNotes) {
-            let detail = "a retained message could replace a newer one; retry it when all nodes are upgraded";
-            return Err(Problem::new(StatusCode::CONFLICT, detail));
+            return Ok(None);
         }
         let sender = match LetterNote::of(&record) {
             Some(LetterNote::Bounded { sender: [] }) => return Ok(None),
@@ -135,7 +134,6 @@ async fn rights_of(api: &ApiState, shared: &SharedState, stored: &[u8]) -> Resul
         None => false,
     };
     let policy = shared.policy();
-    let has_no_rules = policy.is_none() || sender.permissions.is_none();
     let access = CurrentAccess {
         policy,
         credentials: &credentials,
@@ -144,7 +142,7 @@ async fn rights_of(api: &ApiState, shared: &SharedState, stored: &[u8]) -> Resul
     };
     Ok(match sender.context(&access) {
         Ok(Some(context)) => Rights::Of(Box::new(context)),
-        Ok(None) if has_no_rules => Rights::All,
+        Ok(None) if sender.permissions.is_none() => Rights::All,
         // Where this node does not know the rules, the first check stands.
         Ok(None) | Err(_) => Rights::Nothing,
     })

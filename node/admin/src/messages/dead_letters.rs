@@ -363,6 +363,7 @@ impl ApiState {
         RetryRange { positions, again }: RetryRange,
         mut encoder: impl RetryEncoder,
     ) -> Result<Retried, Problem> {
+        let _turn = self.integrations.retry_turn.lock().await;
         let shared = self.shared().await?;
         let route = shared.route;
         let mut query = self.range_query(&filter, &positions).await?;

@@ -726,7 +726,7 @@ fn the_openapi_description_matches_the_answers() {
                 ("get", "/ca.pem", 404),
             ];
             let known = known
-                || ["/integrations/", "/views/", "/groups/", "/shared_policies/", "/shared_dead_letters/"]
+                || ["/integrations/", "/views/", "/groups/", "/shared_policies/", "dead_letters/"]
                     .iter()
                     .any(|part| path.contains(part))
                     && matches!(status, 400 | 404)

@@ -3,7 +3,7 @@
 //! The letters that any client can cause are *bounded*: they have a room of their own, in which the oldest give way to new ones.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use holdfast_node_base::characters::has_disallowed;
 use holdfast_node_base::topic::REFUSED_LETTERS;
@@ -23,6 +23,8 @@ const SENDERS_MAX: usize = 64;
 const SENDER_BYTES_MAX: usize = 128;
 /// The source of all further senders.
 const OTHER_SENDERS: &str = "others";
+/// Time in which a node writes about one room of refused messages, at most. Unit: ms.
+const WRITE_PERIOD: u64 = 10_000;
 
 /// The owed dead letters at one time.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -56,31 +58,57 @@ impl LetterUsage {
         let is_large = |count: &LetterCount| count.unbounded_bytes() >= self.room_bytes / SOURCE_DIVISOR;
         self.is_full && self.sources.get(source).is_some_and(is_large)
     }
+}
 
-    /// The source for the refused messages of a user, or else of a client id.
-    pub fn source_of_sender(&self, name: &str) -> String {
-        let is_level = (1..=SENDER_BYTES_MAX).contains(&name.len())
-            && !name.contains(['/', '+', '#'])
-            && !has_disallowed(name);
-        let own = [REFUSED_LETTERS, name].concat();
-        let has_place = self.senders < SENDERS_MAX || self.sources.contains_key(&own);
-        if is_level && has_place { own } else { [REFUSED_LETTERS, OTHER_SENDERS].concat() }
-    }
+/// The refused messages that this node has written in one period. The usage shows them only later.
+#[derive(Debug, Default)]
+struct RecentLetters {
+    period: u64,
+    /// By source.
+    bytes: BTreeMap<String, u64>,
 }
 
 /// The last [`LetterUsage`].
 #[derive(Debug, Default)]
-pub struct LetterUsageCell(RwLock<Arc<LetterUsage>>);
+pub struct LetterUsageCell {
+    usage: RwLock<Arc<LetterUsage>>,
+    recent: Mutex<RecentLetters>,
+}
 
 impl LetterUsageCell {
+    /// Counts a refused message of a user, or else of a client id, at a time in ms. Returns its source, and whether it may be written:
+    /// a flood that would only replace its own letters must not fill the disk with history.
+    pub fn admit_refused(&self, name: &str, bytes: usize, now: u64) -> (String, bool) {
+        let usage = self.get();
+        let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
+        if recent.period != now / WRITE_PERIOD {
+            *recent = RecentLetters { period: now / WRITE_PERIOD, ..RecentLetters::default() };
+        }
+        let is_level = (1..=SENDER_BYTES_MAX).contains(&name.len())
+            && !name.contains(['/', '+', '#'])
+            && !has_disallowed(name);
+        let own = [REFUSED_LETTERS, name].concat();
+        let uncounted = recent.bytes.keys().filter(|source| !usage.sources.contains_key(*source));
+        let has_place = usage.sources.contains_key(&own)
+            || recent.bytes.contains_key(&own)
+            || usage.senders + uncounted.count() < SENDERS_MAX;
+        let source = if is_level && has_place { own } else { [REFUSED_LETTERS, OTHER_SENDERS].concat() };
+        let (room, total) = (usage.bounded_room_bytes(), recent.bytes.values().sum::<u64>());
+        let written = recent.bytes.entry(source.clone()).or_default();
+        // The room is 0 until the hub has counted.
+        let may_write = room == 0 || total <= room || *written <= room / SENDERS_MAX as u64;
+        *written += if may_write { bytes as u64 } else { 0 };
+        (source, may_write)
+    }
+
     /// The last usage.
     pub fn get(&self) -> Arc<LetterUsage> {
-        Arc::clone(&self.0.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.usage.read().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Replaces it.
     pub fn set(&self, usage: LetterUsage) {
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(usage);
+        *self.usage.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(usage);
     }
 
     /// See [`LetterUsage::is_stopped`].
@@ -117,12 +145,31 @@ mod tests {
             )
         };
         assert!(!usage(1).is_stopped("$dead_letter/refused:0"));
-        let source =
-            |senders, name| usage(senders).source_of_sender(name)[REFUSED_LETTERS.len()..].to_owned();
+        let cell = |senders| {
+            let cell = LetterUsageCell::default();
+            cell.set(usage(senders));
+            cell
+        };
+        let source = |cell: &LetterUsageCell, name: &str| {
+            cell.admit_refused(name, 1, 0).0[REFUSED_LETTERS.len()..].to_owned()
+        };
         assert_eq!(
-            ["ann", "a/b", "", "a\n"].map(|name| source(1, name)),
+            ["ann", "a/b", "", "a\n"].map(|name| source(&cell(1), name)),
             ["ann", "others", "others", "others"]
         );
-        assert_eq!(["ann", "7"].map(|name| source(SENDERS_MAX, name)), ["others", "7"]);
+        assert_eq!(["ann", "7"].map(|name| source(&cell(SENDERS_MAX), name)), ["others", "7"]);
+        let burst = cell(0);
+        assert_eq!(
+            (0..400).map(|name| source(&burst, &name.to_string())).collect::<BTreeSet<_>>().len(),
+            SENDERS_MAX + 1
+        );
+    }
+
+    #[test]
+    fn a_flood_writes_one_room_in_a_period_and_leaves_others_their_part() {
+        let cell = LetterUsageCell::default();
+        cell.set(LetterUsage::new(BTreeMap::new(), 20_000));
+        assert_eq!((0..100).filter(|_| cell.admit_refused("flooder", 100, 0).1).count(), 11);
+        assert!(cell.admit_refused("modest", 100, 0).1 && cell.admit_refused("flooder", 100, WRITE_PERIOD).1);
     }
 }

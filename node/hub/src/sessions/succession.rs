@@ -152,7 +152,7 @@ fn decide_by_credential(
 fn password_file(policy: &Policy, client: Subject<'_>) -> Option<u32> {
     let SubjectUser::File { listener, .. } = client.user else { return None };
     let path = policy.listener_named(listener?)?.rules.password_file.as_ref()?;
-    Some(hash(path.as_os_str().as_encoded_bytes()) as u32)
+    Some(hash(std::path::absolute(path).ok()?.as_os_str().as_encoded_bytes()) as u32)
 }
 
 fn resuming(attach: Attach, subject: String) -> Attach {

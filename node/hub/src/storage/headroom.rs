@@ -44,7 +44,7 @@ pub(super) struct NodeSpace {
 impl NodeSpace {
     /// The stored part of the space that the store can get, in percent.
     fn used_percent(self) -> u64 {
-        let on_disk = (self.stored + self.free).saturating_sub(self.storage.reserve_bytes);
+        let on_disk = self.stored.saturating_add(self.free).saturating_sub(self.storage.reserve_bytes);
         self.stored * 100 / on_disk.min(self.storage.bytes_max.unwrap_or(u64::MAX)).max(1)
     }
 }

@@ -11,8 +11,13 @@ from http_target import Answer, HttpTarget
 pytestmark = pytest.mark.usefixtures("holdfast_only")
 
 
-def check(cluster, *arguments, status=200):
-    with HttpTarget(lambda _: Answer(status, json.dumps(cluster).encode())) as node:
+def check(cluster, *arguments, status=200, lists=None):
+    def answer(request):
+        path = request.path.removeprefix("/api/v1/").partition("?")[0]
+        found = cluster if path == "cluster" else (lists or {}).get(path, [])
+        return Answer(status, json.dumps({"items": found, "next_cursor": None} if isinstance(found, list) else found).encode())
+
+    with HttpTarget(answer) as node:
         result = run(types.SimpleNamespace(http=node.url), "check-upgrade", *arguments)
         assert {request.method for request in node.requests} == {"GET"}
         return result
@@ -20,9 +25,24 @@ def check(cluster, *arguments, status=200):
 
 def test_a_cluster_of_the_release_before_needs_no_step():
     code, text = check({"feature_level": 18})
-    assert code == 0 and text.startswith("Nothing has to be done") and "Not checked" not in text, text
+    assert code == 0 and text.startswith("Nothing has to be done"), text
     code, text = check({"feature_level": 18}, "--json")
-    assert (code, json.loads(text)) == (0, {"items": [], "not_checked": []})
+    assert (code, json.loads(text)["items"]) == (0, [])
+
+
+@pytest.mark.parametrize(("setting", "concerned"), [("auto", ["pump", "inward", "plain"]), ("close", ["inward", "plain"])])
+def test_those_whose_messages_will_become_dead_letters_are_listed(setting, concerned):
+    code, text = check({"feature_level": 18}, "--json", lists={
+        "settings": [{"key": "access.refused_3x", "values": [{"node": 1, "value": setting}]}],
+        "access/refusals": [{"client_id": "pump", "reasons": [{"reason": 'set access.refused_3x = "acknowledge"'}]},
+                            {"client_id": "guesser", "reasons": [{"reason": "the password is wrong"}]}],
+        "integrations": [{"name": "inward", "kind": "mqtt"}, {"name": "outward", "kind": "mqtt"}],
+        "integrations/inward": {"in": [{"filter": "#"}]},
+        "integrations/outward": {"out": [{"filter": "#"}]},
+        "shared_subscriptions": [{"share": "plain"}, {"share": "crew"}, {"share": "t:ann:crew", "plain_share": "crew"}],
+        "shared_policies": [{"name": "crew"}],
+    })
+    assert (code, [item["effect"].rpartition(": ")[2] for item in json.loads(text)["items"]]) == (1, concerned)
 
 
 @pytest.mark.parametrize(("cluster", "level"), [({"feature_level": 17}, 17), ({}, 1)])

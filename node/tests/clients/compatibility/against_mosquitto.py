@@ -74,8 +74,8 @@ def test_the_example_of_an_accepted_difference_still_differs(brokers, name):
 
     if mosquitto_version() != MOSQUITTO_VERSION:
         pytest.skip(f"the examples are for mosquitto {MOSQUITTO_VERSION}")
-    # Two examples need other settings.
-    if name in ("default-limits", "refused-3x"):
+    # One example needs other settings.
+    if name == "default-limits":
         with start_brokers(1, without=name) as own_brokers:
             assert differs(own_brokers)
     else:

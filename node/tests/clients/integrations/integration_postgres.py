@@ -2,6 +2,7 @@
 
 import json
 import re
+import shutil
 import time
 import tomllib
 from concurrent.futures import ThreadPoolExecutor
@@ -217,3 +218,24 @@ def test_a_slow_trigger_that_raises_a_code_of_its_own_stops_no_other_row(node, d
     send(node, *range(1000))
     out.post("resume")
     out.wait_counts(delivered=999, dead_letter=1)
+
+
+def test_a_node_that_returns_to_a_copy_of_its_directory_writes_each_new_message(node, db, name, tmp_path):
+    def restart_after(change):
+        node.stop()
+        change()
+        node.start()
+
+    def return_to_copy():
+        shutil.rmtree(data)
+        shutil.copytree(tmp_path / "copy", data)
+
+    data = node.directory / node.DATA
+    db.sql("CREATE TABLE t (n int)")
+    save(node, db, name)
+    for numbers, change in [(range(5), lambda: shutil.copytree(data, tmp_path / "copy")), (range(5, 35), return_to_copy),
+                            (range(35, 55), lambda: None)]:
+        send(node, *numbers)
+        expected = [(number,) for number in range(numbers.stop)]
+        until(lambda: db.rows("SELECT n FROM t ORDER BY n"), expected.__eq__)
+        restart_after(change)

@@ -47,6 +47,7 @@ CASES = {
     "ClientReconnecting": ('holdfast_findings{code="client_reconnecting"}', "0+0", "1+0"),
     "NoMajority": ('holdfast_findings{code="no_majority"}', "0+0", "1+0"),
     "SeparateClusters": ('holdfast_findings{code="separate_clusters"}', "0+0", "1+0"),
+    "BacklogRefused": ('holdfast_findings{code="backlog_refused"}', "0+0", "1+0"),
     "DiskFull": ('holdfast_findings{code="disk_full"}', "0+0", "1+0"),
     "NeedsAttention": ('holdfast_findings{code="disk_low"}', "0+0", "1+0"),
     "NotAllowed": ('holdfast_messages_dropped_total{reason="topic_rule"}', "5+0", "5+1"),

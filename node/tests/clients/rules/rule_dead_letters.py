@@ -27,7 +27,7 @@ def test_the_commands_list_and_retry_them(own, speak):
     speak(4, broker=own).publish("t/a", b'{"c":1}').publish("t/a", b'{"c":500}')
     assert letters(own)[0]["position"] in command("dead-letters")
     require(own, MEANT)
-    assert command("retry") == "1 sent again; 1 still refused by the topic rules"
+    assert command("retry") == "1 sent again; 1 still refused"
     assert command("retry").startswith("0 sent again; 1 retried before")
 
 
@@ -44,4 +44,17 @@ def test_the_console_lists_retries_and_discards_them_and_saves_the_choice_to_dro
         tab.field("Drop refused messages of MQTT 3.x and bridges, without dead letters").check()
         tab.click("Save", "Apply anyway")
         until(lambda: call(own, "GET", "access/topic_rules/limit")[1].get("dead_letter") == "drop")
+        assert not tab.faults
+
+
+def test_the_finding_of_refused_messages_leads_to_their_letters_in_the_console(own, speak):
+    speak(4, "pump<b>", broker=own).publish("$SYS/<b>", b"x", 1)
+    with chromium() as browser:
+        tab = Tab(browser, f"http://{own.http}/", user=None).open("", "Sender pump<b> has 1 dead letter")
+        tab.click("Sender pump<b> has 1 dead letter that nobody has dealt with")
+        tab.sees("Refused messages of pump<b>")
+        tab.sees("$SYS/<b>")
+        tab.click("Discard all")
+        tab.click("Discard them")
+        until(lambda: not any(one["code"] == "refused_dead_letters" for one in call(own, "GET", "health")[1]["findings"]))
         assert not tab.faults

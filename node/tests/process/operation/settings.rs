@@ -143,11 +143,15 @@ fn too_many_connections_are_refused() {
 fn without_retained_messages_they_are_refused() {
     let (_home, node) = node("[mqtt]\nretained_available = false\n");
     assert!(holds(&connack_properties(&node, Connect::clean("client")), &[0x25, 0]));
-    for version in [4, 5] {
-        let mut client = node.clean(version, "client");
-        client.publish(&Message::new("t", 1, b"x").id(1).retained());
-        client.expect_closed(RETAIN_NOT_SUPPORTED);
-    }
+    let retained = Message::new("t", 1, b"x").id(1).retained();
+    let mut client = node.clean(5, "client");
+    client.publish(&retained);
+    client.expect_closed(RETAIN_NOT_SUPPORTED);
+    // MQTT 3 cannot be told that they are off.
+    let mut old = node.clean(4, "old");
+    old.publish(&retained);
+    old.expect(PUBACK);
+    assert!(get(&node, "/api/v1/dead_letters/refused:old").contains("mqtt.retained_available"));
     let mut client = node.clean(5, "client");
     client.store("t", b"x");
     let mut connect = string("MQTT");

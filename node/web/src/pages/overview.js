@@ -151,6 +151,7 @@ function Events() {
 /** The page that shows most about a finding. */
 function pageOf(code, subject, consumers) {
   if (code === 'dead_letters' && subject.startsWith(RULE_PREFIX)) return link('rules', '', { name: subject.slice(RULE_PREFIX.length) });
+  if (code === 'refused_dead_letters') return link('access', '', { letters: subject });
   if (SUBJECT_PAGES[code]) return link(SUBJECT_PAGES[code], subject);
   if (FINDING_PAGES[code]) return link(FINDING_PAGES[code]);
   if (subject.startsWith('$share/')) return link('shared', '', { name: subject });

@@ -121,7 +121,7 @@ impl Worker {
         let limits = self.conns.env.settings.limits;
         let connect_bytes_max = self.conns.env.settings.connect_bytes_max;
         self.note_activity(key);
-        let mut used = 0;
+        let mut used = self.conns.get(key).map_or(0, |conn| conn.discard(bytes.len()));
         let mut allowance = Allowance::default();
         let is_recording = self.conns.env.context.shared.captures.is_recording();
         loop {
@@ -175,20 +175,24 @@ impl Worker {
                         used += take_direct_pubacks(&mut self.conns, key, &bytes[used..]);
                     }
                 }
-                Err(violation) => {
-                    if may_capture {
-                        self.conns.capture_input(key, rest, version);
+                Err(violation) => match self.refuse_beyond_limits(key, rest, violation) {
+                    Some(0) => return used,
+                    Some(taken) => used += taken,
+                    None => {
+                        if may_capture {
+                            self.conns.capture_input(key, rest, version);
+                        }
+                        self.close_for_violation(key, violation, rest);
+                        return bytes.len();
                     }
-                    self.close_for_violation(key, violation, rest);
-                    return bytes.len();
-                }
+                },
             }
         }
     }
 
     /// Whether a PUBLISH may be handled now. Otherwise its connection waits: for the hub, the budget, or the total of the cluster.
     #[inline(always)]
-    fn admit(&mut self, next: NextPublish<'_>, allowance: &mut Allowance) -> bool {
+    pub(super) fn admit(&mut self, next: NextPublish<'_>, allowance: &mut Allowance) -> bool {
         let NextPublish { key, publish, bytes, input } = next;
         if retained_limits::concern(publish) && retained_limits::must_wait(&mut self.conns, key, publish) {
             return false;

@@ -9,6 +9,7 @@
 //! packets, passes events to the parts, and closes connections, which concerns all of them.
 
 mod input;
+mod beyond_limits;
 mod event;
 mod rest;
 mod overload;

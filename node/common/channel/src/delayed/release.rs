@@ -151,7 +151,8 @@ impl<'a> StoredMessage<'a> {
         records: &mut AdmittedRecords,
     ) {
         let route = shared.route;
-        let source = shared.dead_letters.get().source_of_sender(sender.name());
+        // Its bytes are on the disk already.
+        let (source, _) = shared.dead_letters.admit_refused(sender.name(), 0, date);
         // One record is both, so a last level puts the letter into the partition of the message.
         let partition = route.partition(message.topic);
         let mut topics = (0_u64..).map(|level| format!("{source}/{level}"));

@@ -128,3 +128,24 @@ fn a_full_disk_is_freed_by_forgetting_the_smaller_of_two_backlogs() {
     }
     assert!(kept.is_empty(), "{kept:?} are missing");
 }
+
+#[test]
+fn a_node_starts_on_a_disk_that_something_else_has_filled_and_commands_free_it() {
+    let home = Home::new();
+    let disk = SmallDisk::mount(&home.data(), 300);
+    let node = home.start();
+    node.durable(5, "absent").0.subscribe("kept", 1);
+    let mut publisher = node.clean(5, "publisher");
+    for number in 0..100 {
+        assert_eq!(publisher.try_store("kept", &noise(number, 1_000_000)), 0);
+    }
+    eventually("it has its ballast", || disk.0.join("BALLAST").exists());
+    node.kill();
+    let mut foreign = std::fs::File::create(disk.0.join("foreign")).expect("there is room");
+    std::io::copy(&mut std::io::repeat(1), &mut foreign).expect_err("the disk is full");
+    let node = home.start();
+    let mut publisher = node.clean(5, "publisher");
+    assert_eq!(publisher.try_store("other", b"x"), QUOTA_EXCEEDED);
+    assert_eq!(request(&node, "DELETE", "/api/v1/clients/absent?forget=true", "").0 / 100, 2);
+    eventually("it takes messages again", || publisher.try_store("other", b"x") != QUOTA_EXCEEDED);
+}

@@ -1,6 +1,6 @@
 /** Refused clients, grouped by user, reason and network. */
 import { useState } from 'preact/hooks';
-import { get } from 'lib/api.js';
+import { get, path } from 'lib/api.js';
 import { capital, count, number } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { groupBy, sum, useList } from 'lib/list.js';
@@ -8,9 +8,10 @@ import { rates } from 'lib/live.js';
 import { useLoad } from 'lib/load.js';
 import { Filter } from 'ui/controls.js';
 import { Age, ClientLink, MissingNodes, Steps } from 'ui/details.js';
-import { Loaded, Notice, State } from 'ui/states.js';
+import { Allowed, Loaded, Notice, State } from 'ui/states.js';
 import { Table } from 'ui/table.js';
 import { Chart, Timeline, series } from 'ui/timeline.js';
+import { DeadLetters } from '../integrations/dead-letters.js';
 import { BlockForm, BlockList } from './blocks.js';
 import { WithPermissionTest } from './permission.js';
 import { RemedyLink } from './remedies.js';
@@ -58,7 +59,8 @@ const userOf = ({ user, clients }) => user ?? html`<span class="soft">${clients.
 const subjectOf = ({ subject = {} }) =>
   Object.entries(subject).map(([kind, name]) => [`, ${kind.replace('_', ' ')} `, html`<code>${name}</code>`]);
 
-export function Refusals({ query: { contains } }) {
+/** `letters` names a source of refused messages, whose dead letters are shown first. */
+export function Refusals({ query: { contains, letters } }) {
   const load = () => get('access/refusals', { contains }).then((all) => ({ ...all, groups: group(all.items) }));
   const answer = useLoad(load, [contains]);
   const blocks = useList('access/blocks');
@@ -103,6 +105,10 @@ export function Refusals({ query: { contains } }) {
       html`<button class="link" onClick=${() => setShown(shown + GROUPS_SHOWN)}>${number(groups.length - shown)} more</button>`}
   `;
   return html`<${WithPermissionTest}>
+    ${letters &&
+    html`<${Allowed} key=${letters} least="payloads">
+      <${DeadLetters} title="Refused messages of ${letters.replace(/^refused:/, '')}" target=${path`dead_letters/${letters}`} />
+    <//>`}
     <${Timeline} kind="spaced">
       <${Chart} label="Refused" unit="/s" color="bad" height=${64} points=${series(rates.value, 'refused')} />
     <//>

@@ -1,4 +1,4 @@
-/** Messages that an integration, a shared subscription or a topic rule has given up. They stay listed after they were sent again, until retention deletes them. */
+/** Messages that were given up or refused. They stay listed after they were sent again, until retention deletes them. */
 import { useState } from 'preact/hooks';
 import { get } from 'lib/api.js';
 import { capital, count, moment } from 'lib/format.js';

@@ -355,6 +355,8 @@ pub struct Conn {
     pub input: Vec<u8>,
     /// Bytes that have been read from the socket, with those of TLS and WebSocket. The number wraps.
     pub(crate) received: u32,
+    /// Bytes of a refused PUBLISH that are still to come.
+    pub(crate) to_discard: u32,
     /// Whether `input` may hold complete packets, because reading was paused when they came.
     pub input_waits: bool,
     /// Lists of the worker that it is in.
@@ -391,6 +393,7 @@ impl Conn {
             direct: None,
             input: Vec::new(),
             received: 0,
+            to_discard: 0,
             input_waits: false,
             listed: Listed::default(),
             blocked: false,
@@ -524,6 +527,14 @@ impl Conn {
         }
         Some(decode_fixed_header(&self.input, &Limits::WIDEST).ok()??.packet_bytes())
             .filter(|bytes| *bytes > self.input.len())
+    }
+
+    /// The number of these new bytes that belong to a refused PUBLISH.
+    #[inline]
+    pub(crate) fn discard(&mut self, bytes: usize) -> usize {
+        let discarded = bytes.min(self.to_discard as usize);
+        self.to_discard -= discarded as u32;
+        discarded
     }
 
     /// Whether reading is paused: a packet must wait, or an answer must be sent first or be read by the client.

@@ -2,6 +2,7 @@
 //! Such a session keeps its position and its flights while the history has their messages.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use holdfast_node_access::Grant;
 use holdfast_node_backlog::Offered;
@@ -16,6 +17,7 @@ use super::Delivery;
 use crate::worker::connection::connections::Connections;
 use crate::worker::connection::open::OpenConnection;
 use crate::worker::reports::client_events::count_drop;
+use crate::worker::reports::drop_samples::note_forbidden_filter;
 
 /// Those of this worker.
 #[derive(Debug, Default)]
@@ -40,8 +42,13 @@ pub(crate) fn follow_permissions(conns: &mut Connections, delivery: &mut Deliver
         return;
     };
     let mut subscriptions = session.subscriptions.iter().flatten().peekable();
-    let is_forbidden = session.durable()
-        && session.client.security_context().is_some_and(|rights| rights.follows_acl_file())
+    let follows_file = session.durable()
+        && session.client.security_context().is_some_and(|rights| rights.follows_acl_file());
+    let given_up = follows_file
+        .then(|| session.plain_subscriptions().find(|one| allows_nothing(session, one)))
+        .flatten();
+    let given_up = given_up.map(|subscription| Arc::clone(&subscription.filter));
+    let is_forbidden = follows_file
         && subscriptions.peek().is_some()
         && subscriptions
             .all(|subscription| !subscription.is_shared() && allows_nothing(session, subscription));
@@ -58,6 +65,9 @@ pub(crate) fn follow_permissions(conns: &mut Connections, delivery: &mut Deliver
         }
     } else if was_forbidden {
         delivery.forbidden.keys.remove(&key);
+    }
+    if let Some(filter) = given_up.filter(|_| !is_forbidden) {
+        note_forbidden_filter(conns, key, &filter);
     }
     if is_forbidden || was_forbidden {
         conns.schedule_catch_up(key.slot);

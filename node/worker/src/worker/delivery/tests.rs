@@ -246,7 +246,11 @@ fn outcome(path: Path, obstacle: Obstacle) -> Outcome {
     let drops: Vec<u8> = fixture.conns.env.noted_drops.1.iter().map(|(_, why)| *why).collect();
     if output.is_empty() {
         assert_eq!(fixture.session().outbound.in_flight(), 0);
-        let why = if obstacle == Obstacle::Expired { Dropped::Expired } else { Dropped::PacketTooLarge };
+        let why = match obstacle {
+            Obstacle::Expired => Dropped::Expired,
+            Obstacle::Forbidden => Dropped::NotAuthorized,
+            _ => Dropped::PacketTooLarge,
+        };
         assert!(drops.iter().all(|noted| *noted == why as u8));
         return if drops.is_empty() { Outcome::Skipped } else { Outcome::Counted };
     }
@@ -273,14 +277,15 @@ fn each_source_meets_each_obstacle_alike() {
     use Outcome::*;
     let obstacles = [Window, Output, RateLimit, LargeBudget, Expired, TooLarge, Forbidden];
     let usual = [Waits, Waits, Waits, Waits, Counted, Counted, Skipped];
+    let owed = [Waits, Waits, Waits, Waits, Counted, Counted, Counted];
     for (path, expected) in [
-        (Path::Backlog, usual),
+        (Path::Backlog, owed),
         (Path::Retained, usual),
         (Path::Replay, usual),
-        (Path::Assigned, usual),
+        (Path::Assigned, owed),
         // A message that arrives expired is not matched, so it is counted only for the node.
         (Path::Live, [Waits, Waits, Waits, Waits, Skipped, Counted, Skipped]),
-        (Path::Resend, [Waits, Sent, Sent, Waits, Sent, Counted, Skipped]),
+        (Path::Resend, [Waits, Sent, Sent, Waits, Sent, Counted, Counted]),
         (Path::Queued, [Sent, Waits, Sent, Waits, Counted, Counted, Skipped]),
     ] {
         assert_eq!(obstacles.map(|obstacle| outcome(path, obstacle)), expected, "{path:?}");

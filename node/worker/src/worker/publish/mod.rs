@@ -5,7 +5,7 @@ mod rule_pauses;
 pub(crate) mod ended_publishers;
 pub(crate) mod on_demand;
 mod delayed;
-mod refused;
+pub(crate) mod refused;
 pub(crate) mod qos2_inbound;
 mod deferred_qos0;
 pub(crate) mod publisher;

@@ -6,17 +6,14 @@ use holdfast_node_base::message::{
     ENTRY_BYTES_MAX, EntryFlags, Extension, ExtensionFields, PackedRecords, Record, WillNote, low_epoch,
 };
 use holdfast_node_base::message::{Order, PathMasks};
-use holdfast_node_base::message_end::MessageEnd;
 use holdfast_node_base::metrics::{Dropped, Limited};
 use holdfast_node_base::routing::Partition;
 use holdfast_node_base::topic::delayed::DelayFault;
-use holdfast_node_base::topic::is_reserved;
 use holdfast_node_channel::history::without_position;
 use holdfast_node_channel::{ConnectionKey, PublishBatch, Refused, Request};
 use holdfast_node_context::close::Close;
 use holdfast_node_context::environment::Environment;
-use holdfast_node_ingress::{Admitted, Rejected};
-use holdfast_node_integration::refusal_letter::BRIDGE_REFUSAL_TOPIC;
+use holdfast_node_ingress::Admitted;
 use holdfast_node_integration::topic_rules::RuleApplier;
 use holdfast_node_session::{Ack, DeferredPublish, ReadyAck};
 use holdfast_node_session::{Inbound, UsedPath};
@@ -28,13 +25,9 @@ use super::numbering::Numbering;
 use super::partition_batch::{Admission, PartitionBatch, UnsettledRecord, Waiter};
 use super::paused_results::PausedResults;
 use super::publish_budget::PublishBudget;
-use super::publish_checks::{
-    check, check_receive_maximum, check_violation, exceeded_limit, report_forbidden, write_refusal,
-};
+use super::publish_checks::{check, check_receive_maximum, exceeded_limit, write_refusal};
 use super::qos0::Qos0Path;
-use super::qos2_inbound::is_repeat;
 use super::recent_retained::RecentRetained;
-use super::refused::{Answer, answer};
 use super::retained_limits;
 use super::retained_qos0::RetainedQos0;
 use super::rule_pauses::RulePauses;
@@ -198,42 +191,6 @@ impl Publisher {
         }
     }
 
-    /// Answers a PUBLISH whose message has failed a check.
-    #[cold]
-    fn refuse_rejected(
-        &mut self,
-        conns: &mut Connections,
-        key: ConnectionKey,
-        publish: &Publish<'_>,
-        record: Record<'_>,
-        delay: Option<Result<u32, DelayFault>>,
-        rejected: &Rejected,
-    ) -> Result<(), Close> {
-        let topic = record.topic;
-        if topic == BRIDGE_REFUSAL_TOPIC && conns.open_session(key).client.integration.is_some() {
-            return self.refuse_for_bridge(conns, key, publish, record);
-        }
-        // MQTT 3 cannot announce that retained messages are off, so its client has broken no rule.
-        let may_be_kept = *rejected == Rejected::RetainUnavailable
-            && answer(conns, key, publish, topic) == Answer::Acknowledged(MessageEnd::DeadLetter);
-        if !may_be_kept {
-            check_violation(conns, key, rejected)?;
-        }
-        check_receive_maximum(conns, key, publish)?;
-        if let Some(Err(fault)) = delay {
-            return self.refuse_delay(conns, key, publish, record, fault);
-        }
-        if matches!(rejected, Rejected::PayloadTooLarge(_)) {
-            client_events::message_dropped(conns, key.slot, rejected.dropped(), topic);
-        } else if *rejected == Rejected::Forbidden && !is_reserved(topic) {
-            if let Some(limit) = exceeded_limit(conns, key, publish) {
-                return self.refuse_limited(conns, key, publish, limit);
-            }
-            report_forbidden(conns, key, topic);
-        }
-        self.refuse_message(conns, key, publish, record, delay.and_then(Result::ok), rejected)
-    }
-
     /// Stores or routes a message. `delay` is in seconds.
     #[inline(always)]
     pub(super) fn publish_admitted(
@@ -247,12 +204,10 @@ impl Publisher {
     ) -> Result<(), Close> {
         let record = *message;
         let context = &conns.env.context;
-        // The repeat of a QoS 2 message may be stored already.
-        if publish.qos > Qos::AtMostOnce
-            && context.shared.refused_backlogs.refuses(record.topic, context.route)
-            && !is_repeat(conns.open_session(key), &record, publish)
+        if context.shared.refused_backlogs.refuses(record.topic, context.route)
+            && let Some(answer) = self.refuse_for_backlog(conns, key, &record, publish)
         {
-            return self.refuse_for_backlog(conns, key, publish);
+            return answer;
         }
         if let Some(seconds) = delay {
             return self.publish_delayed(conns, key, record, publish, seconds);

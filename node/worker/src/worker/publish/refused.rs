@@ -1,27 +1,32 @@
 //! Refused publishes. A client of MQTT 3.x cannot be told of a refusal [MQTT-3.3.5-2], and neither can the target of a bridge. Either
 //! would send the message again after a disconnect, without end, so by default it is acknowledged and becomes a dead letter.
 
-use holdfast_codec::{Publish, Qos, ReasonCode, Version};
+use holdfast_codec::{Publish, Qos, ReasonCode, Version, Violation};
 use holdfast_node_access::logins::ProviderReason;
 use holdfast_node_base::fault::Fault;
 use holdfast_node_base::feature::Feature;
-use holdfast_node_base::message::{LetterNote, Record};
+use holdfast_node_base::message::{LetterNote, Record, low_epoch};
 use holdfast_node_base::message_end::MessageEnd;
 use holdfast_node_base::refused_3x::Refused3x;
-use holdfast_node_base::topic::{bridge_state, dead_letter_source};
+use holdfast_node_base::topic::delayed::DelayFault;
+use holdfast_node_base::topic::{bridge_state, dead_letter_source, is_reserved};
 use holdfast_node_channel::ConnectionKey;
 use holdfast_node_channel::delayed::DelayedSender;
 use holdfast_node_channel::dropped_messages::noted_topic;
 use holdfast_node_context::close::Close;
-use holdfast_node_ingress::Rejected;
-use holdfast_node_integration::refusal_letter::{Refusal, RefusalLetter};
+use holdfast_node_ingress::{Rejected, new_record};
+use holdfast_node_integration::refusal_letter::{BRIDGE_REFUSAL_TOPIC, Refusal, RefusalLetter};
 use holdfast_node_integration::topic_rules::Sender;
 use holdfast_node_session::{Ack, Session};
 
+use super::publish_checks::{check_receive_maximum, check_violation, exceeded_limit, report_forbidden};
 use super::publisher::{AckForm, Publisher};
+use super::qos2_inbound::is_repeat;
 use crate::worker::connection::connections::Connections;
-use crate::worker::reports::{drop_samples, refusals};
+use crate::worker::reports::{client_events, drop_samples, refusals};
 
+/// Bytes of a topic beyond the limits that its letter has, at most. With its escapes it still fits a property.
+const TOPIC_BYTES_MAX: usize = 8_192;
 /// The end of the reason for a disconnect.
 const ALTERNATIVE: &str =
     "MQTT 3 cannot be told so; to drop such messages instead, set access.refused_3x = \"acknowledge\"";
@@ -97,8 +102,44 @@ pub(super) fn stored_sender(conns: &mut Connections, key: ConnectionKey) -> Dela
 }
 
 impl Publisher {
-    /// Answers a PUBLISH whose message has failed a check. `delay` is in seconds.
-    pub(super) fn refuse_message(
+    /// Answers a PUBLISH whose message has failed a check.
+    #[cold]
+    pub(super) fn refuse_rejected(
+        &mut self,
+        conns: &mut Connections,
+        key: ConnectionKey,
+        publish: &Publish<'_>,
+        record: Record<'_>,
+        delay: Option<Result<u32, DelayFault>>,
+        rejected: &Rejected,
+    ) -> Result<(), Close> {
+        let topic = record.topic;
+        if topic == BRIDGE_REFUSAL_TOPIC && conns.open_session(key).client.integration.is_some() {
+            return self.refuse_for_bridge(conns, key, publish, record);
+        }
+        // MQTT 3 cannot announce that retained messages are off, so its client has broken no rule.
+        let may_be_kept = *rejected == Rejected::RetainUnavailable
+            && answer(conns, key, publish, topic) == Answer::Acknowledged(MessageEnd::DeadLetter);
+        if !may_be_kept {
+            check_violation(conns, key, rejected)?;
+        }
+        check_receive_maximum(conns, key, publish)?;
+        if let Some(Err(fault)) = delay {
+            return self.refuse_delay(conns, key, publish, record, fault);
+        }
+        if matches!(rejected, Rejected::PayloadTooLarge(_)) {
+            client_events::message_dropped(conns, key.slot, rejected.dropped(), topic);
+        } else if *rejected == Rejected::Forbidden && !is_reserved(topic) {
+            if let Some(limit) = exceeded_limit(conns, key, publish) {
+                return self.refuse_limited(conns, key, publish, limit);
+            }
+            report_forbidden(conns, key, topic);
+        }
+        self.refuse_message(conns, key, publish, record, delay.and_then(Result::ok), rejected)
+    }
+
+    /// The same when it is no violation, and the refusal is counted. `delay` is in seconds.
+    fn refuse_message(
         &mut self,
         conns: &mut Connections,
         key: ConnectionKey,
@@ -137,7 +178,7 @@ impl Publisher {
     }
 
     /// Answers the PUBLISH with which a bridge passes on a message that it has refused itself.
-    pub(super) fn refuse_for_bridge(
+    fn refuse_for_bridge(
         &mut self,
         conns: &mut Connections,
         key: ConnectionKey,
@@ -165,11 +206,21 @@ impl Publisher {
         if end != MessageEnd::DeadLetter {
             return self.refuse_publish(conns, key, publish);
         }
-        conns.env.counters.publish_refused();
+        if let Some(limit) = exceeded_limit(conns, key, publish) {
+            return self.refuse_limited(conns, key, publish, limit);
+        }
         let sender = stored_sender(conns, key);
         let integration = conns.open_session(key).client.integration.as_ref();
         let name = integration.map_or(sender.name(), |bridge| &bridge.assignment.name).to_owned();
-        let source = conns.env.context.shared.dead_letters.get().source_of_sender(&name);
+        let Record { topic, properties, payload, .. } = refusal.message;
+        let bytes = topic.len() + properties.len() + payload.len() + refusal.error.len();
+        let (source, may_write) =
+            conns.env.context.shared.dead_letters.admit_refused(&name, bytes, conns.env.date());
+        if !may_write {
+            // The limit of their room gives it up.
+            return self.refuse_publish(conns, key, publish);
+        }
+        conns.env.counters.publish_refused();
         let stored = if refusal.is_whole { sender.to_bytes() } else { Vec::new() };
         // The letter takes the way of the message, so the acknowledgement follows its commit, and QoS 2 stores it once.
         let mut letter = RefusalLetter::new(source, refusal, conns.env.date());
@@ -178,19 +229,60 @@ impl Publisher {
         self.store(conns, key, record, publish)
     }
 
-    /// Refuses a PUBLISH for now, because it would add to one of the largest backlogs on nearly full disks.
+    /// Refuses a PUBLISH for now, because it would add to one of the largest backlogs on nearly full disks. `None`: it adds nothing.
     #[cold]
     pub(super) fn refuse_for_backlog(
         &mut self,
         conns: &mut Connections,
         key: ConnectionKey,
+        record: &Record<'_>,
         publish: &Publish<'_>,
-    ) -> Result<(), Close> {
+    ) -> Option<Result<(), Close>> {
         let session = conns.open_session(key);
-        if session.version == Version::V5 {
-            return self.refuse_with(conns, key, publish, ReasonCode::QuotaExceeded);
+        // The repeat of a QoS 2 message may be stored already.
+        if publish.qos == Qos::AtMostOnce || is_repeat(session, record, publish) {
+            return None;
         }
-        self.disconnect_unacknowledged(conns, key, ReasonCode::QuotaExceeded)
+        Some(if session.version == Version::V5 {
+            self.refuse_with(conns, key, publish, ReasonCode::QuotaExceeded)
+        } else {
+            self.disconnect_unacknowledged(conns, key, ReasonCode::QuotaExceeded)
+        })
+    }
+
+    /// Answers a PUBLISH of MQTT 3.x that only the limits of the node forbid. If it is too large, it comes without its payload.
+    pub(crate) fn refuse_beyond_limits(
+        &mut self,
+        conns: &mut Connections,
+        key: ConnectionKey,
+        publish: &Publish<'_>,
+        violation: Violation,
+    ) -> Result<(), Close> {
+        let Answer::Acknowledged(end) = answer(conns, key, publish, publish.topic) else {
+            return Err(violation.into());
+        };
+        let topic = &publish.topic[..publish.topic.floor_char_boundary(TOPIC_BYTES_MAX)];
+        let is_oversized = matches!(violation, Violation::PacketTooLarge { .. })
+            || publish.payload.len() > conns.env.settings.message_limits().payload_bytes_max;
+        let session = conns.open_session(key);
+        // A retry would know neither the mount point nor the delay.
+        let is_whole =
+            topic == publish.topic && session.client.mount_point().is_none() && !is_reserved(topic);
+        let message = Record {
+            qos: publish.qos,
+            retain: publish.retain,
+            publisher: session.publisher,
+            epoch: low_epoch(session.epoch),
+            ..new_record(topic, publish.payload)
+        };
+        let refusal = Refusal { message, delay: None, error: &violation.to_string(), is_whole };
+        self.acknowledge_refused(
+            conns,
+            key,
+            publish,
+            if is_oversized { refusal.without_content() } else { refusal },
+            end,
+        )
     }
 
     /// Disconnects a client for a refused message, and reports that.

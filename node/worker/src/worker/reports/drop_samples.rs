@@ -50,10 +50,14 @@ pub(crate) fn note_refused_filter(
 ) {
     let forbidden = packet.filters.iter().zip(codes).find(|(_, code)| **code == ReasonCode::NotAuthorized);
     let Some(((Ok(filter), _), _)) = forbidden else { return };
+    note_forbidden_filter(conns, key, filter.filter());
+}
+
+/// The same for any filter.
+pub(crate) fn note_forbidden_filter(conns: &mut Connections, key: ConnectionKey, filter: &str) {
     let Some(mut open) = conns.open_at(key.slot) else { return };
     // No cause of a drop has this number.
     let Some(client) = sampled_client(&mut open, u8::MAX) else { return };
-    let filter = filter.filter();
     let filter = &filter[..filter.floor_char_boundary(FILTER_BYTES_MAX)];
     open.env.context.shared.logins.dropped(client, REFUSED_SUBSCRIPTION, filter, open.env.now.group);
 }

@@ -339,8 +339,11 @@ impl SharedSubscription {
     }
 
     fn keeps_letter(&self, env: &Environment, obstacle: Obstacle) -> bool {
-        let is_dropped = Fault::ShareDropsUndelivered.is_in(env.settings.fault) && self.policy.is_none();
-        MessageEnd::of(obstacle, self.as_recipient()) == MessageEnd::DeadLetter && !is_dropped
+        // Without their note, the letters that any client can cause would fill the room of all.
+        let may_bound = env.context.shared.allows(Feature::LetterNotes)
+            && !Fault::ShareDropsUndelivered.is_in(env.settings.fault);
+        MessageEnd::of(obstacle, self.as_recipient()) == MessageEnd::DeadLetter
+            && (self.policy.is_some() || may_bound)
     }
 
     /// A client holds one message less.
