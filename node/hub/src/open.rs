@@ -314,8 +314,8 @@ fn open_groups(config: &HubConfig, leaders: Leaders, route: Routing) -> Result<G
 fn serve_as_single_node(hub: &mut Hub) -> Result<(), OpenError> {
     let mut none = Vec::new();
     for _ in 0..TURNS_MAX {
-        // A reshape may take any number of turns, and needs the other threads.
-        if hub.serving() || hub.is_paused() {
+        // A reshape may take any number of turns, and needs the other threads. The wait for a clock takes minutes.
+        if hub.serving() || hub.is_paused() || hub.clock.doubt().is_some() {
             return Ok(());
         }
         hub.turn(&mut none)?;

@@ -19,7 +19,7 @@ use crate::sim::backup;
 use crate::sim::client::{Client, Role};
 use crate::sim::consumer::Lifetime;
 use crate::sim::exchange::ApiRequest;
-use crate::sim::features::{COLLECTOR, ERASER, may_delay, message_expiry, packet_bytes_max};
+use crate::sim::features::{COLLECTOR, ERASER, forbidden_topic, may_delay, message_expiry, packet_bytes_max};
 use crate::sim::host::Host;
 use crate::sim::node_config::NodeConfig;
 use crate::sim::node_files::NodeFiles;
@@ -231,6 +231,7 @@ impl Course {
                 && !may_be_held
                 && message_expiry(&publisher.name).is_none()
                 && publisher.name != ERASER
+                && forbidden_topic(&publisher.name) != Some(&history.topics[usize::from(message.topic)])
         };
         let lost = owed.difference(&delivered).filter(is_certain);
         let lost = lost.map(|message| format!("after a restore, {} never reached {name}", describe(message)));

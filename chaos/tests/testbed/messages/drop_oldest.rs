@@ -405,27 +405,33 @@ fn no_single_device_of_a_fleet_is_blamed() {
     assert!(!text(&warning["advice"]).contains("--forget") && warning["consumers"][0].is_null(), "{warning}");
 }
 
+fn only_a_forgotten_session_is_refused(mut site: Site) {
+    site.leave("forgotten", "own/#");
+    site.leave("sleeper", "commands/#");
+    while !site.has_refused {
+        site.publish_many(&["own"], 20);
+        site.node.sleep(seconds(1));
+    }
+    assert_eq!(wait_for_finding(&site.node, "backlog_refused")["subject"], "forgotten");
+    site.has_refused = false;
+    site.publish_many(&["commands"], 5);
+    for _ in 0..100 {
+        site.publish_many(&["other"], 10);
+        site.node.sleep(seconds(1));
+    }
+    assert!(!site.has_refused && finding(&site.node, "disk_full").is_null());
+    site.assert_gets_all(&mut site.resume("sleeper"), "commands");
+    site.assert_gets_all(&mut site.resume("forgotten"), "own");
+    site.node.until(|| site.sensor.try_publish(message("own/a", "x")), |reason| *reason < 0x80);
+    site.node.until(|| finding(&site.node, "backlog_refused"), Value::is_null);
+}
+
 #[test]
 fn by_default_only_the_messages_for_a_forgotten_session_are_refused_and_none_is_lost() {
-    let settings = format!("{GROUPS}{LIMIT}");
-    for mut site in [Site::with([&settings]), Site::with([settings.as_str(); 3])] {
-        site.leave("forgotten", "own/#");
-        site.leave("sleeper", "commands/#");
-        while !site.has_refused {
-            site.publish_many(&["own"], 20);
-            site.node.sleep(seconds(1));
-        }
-        assert_eq!(wait_for_finding(&site.node, "backlog_refused")["subject"], "forgotten");
-        site.has_refused = false;
-        site.publish_many(&["commands"], 5);
-        for _ in 0..100 {
-            site.publish_many(&["other"], 10);
-            site.node.sleep(seconds(1));
-        }
-        assert!(!site.has_refused && finding(&site.node, "disk_full").is_null());
-        site.assert_gets_all(&mut site.resume("sleeper"), "commands");
-        site.assert_gets_all(&mut site.resume("forgotten"), "own");
-        site.node.until(|| site.sensor.try_publish(message("own/a", "x")), |reason| *reason < 0x80);
-        site.node.until(|| finding(&site.node, "backlog_refused"), Value::is_null);
-    }
+    only_a_forgotten_session_is_refused(Site::with([&format!("{GROUPS}{LIMIT}")]));
+}
+
+#[test]
+fn three_nodes_refuse_only_the_messages_for_a_forgotten_session_too() {
+    only_a_forgotten_session_is_refused(Site::with([format!("{GROUPS}{LIMIT}").as_str(); 3]));
 }

@@ -291,11 +291,14 @@ fn retries_at_all_nodes_at_once_send_each_letter_once_and_again_sends_it_again()
 fn a_retry_that_fails_half_way_and_is_repeated_sends_each_letter_once() {
     let (queue, mut member) = queue_with_letters(300);
     member.disconnect();
-    let _unanswered = queue.nodes[2].begin(retry_request());
     let ends = || sum(&queue.nodes[0].get("cluster")["partitions"], "next_offset");
     let before = ends();
+    // The marks follow the messages by a round trip.
+    (0..2).for_each(|to| queue.nodes[0].testbed().slow_down(2, to, Duration::from_millis(100)));
+    let _unanswered = queue.nodes[2].begin(retry_request());
     while ends() == before {}
     queue.nodes[2].kill();
+    queue.nodes[0].testbed().heal();
     queue.nodes[2].start();
     queue.nodes.settle();
     assert_ne!(queue.retry()["retried"], 0, "the first retry had stored all its marks");

@@ -215,8 +215,9 @@ impl DiskSpace {
             }
             _ => {}
         }
-        let divisor =
-            if self.refuses_backlogs && limits.node_bytes.is_none() { SHORT_HISTORY_DIVISOR } else { 1 };
+        // Above `storage.bytes_max` a fifth has to go. History cannot give that, and its cleaning would copy the backlogs in vain.
+        let is_short = self.refuses_backlogs && limits.node_bytes.is_none() && !over;
+        let divisor = if is_short { SHORT_HISTORY_DIVISOR } else { 1 };
         self.retention_bytes = Some(limits.retention_bytes(usage) / divisor);
         self.low_bytes = Some(limits.low_bytes(usage));
         !std::mem::replace(&mut self.is_any_full, short || over || peer_full) && self.is_any_full

@@ -145,7 +145,7 @@ fn a_node_starts_on_a_disk_that_something_else_has_filled_and_commands_free_it()
     std::io::copy(&mut std::io::repeat(1), &mut foreign).expect_err("the disk is full");
     let node = home.start();
     let mut publisher = node.clean(5, "publisher");
-    assert_eq!(publisher.try_store("other", b"x"), QUOTA_EXCEEDED);
+    fill(&mut publisher, "kept");
     assert_eq!(request(&node, "DELETE", "/api/v1/clients/absent?forget=true", "").0 / 100, 2);
-    eventually("it takes messages again", || publisher.try_store("other", b"x") != QUOTA_EXCEEDED);
+    eventually("it takes messages again", || publisher.try_store("kept", b"x") != QUOTA_EXCEEDED);
 }

@@ -282,7 +282,7 @@ fn each_source_meets_each_obstacle_alike() {
         (Path::Backlog, owed),
         (Path::Retained, usual),
         (Path::Replay, usual),
-        (Path::Assigned, owed),
+        (Path::Assigned, usual),
         // A message that arrives expired is not matched, so it is counted only for the node.
         (Path::Live, [Waits, Waits, Waits, Waits, Skipped, Counted, Skipped]),
         (Path::Resend, [Waits, Sent, Sent, Waits, Sent, Counted, Counted]),

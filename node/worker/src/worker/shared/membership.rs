@@ -523,6 +523,7 @@ mod tests {
     fn mqtt_4_8_2_5_a_message_that_is_bound_to_an_ended_session_becomes_a_dead_letter() {
         let (mut share, tails) = share();
         let env = &mut Environment::sample();
+        env.context.shared.set_feature_level(Feature::LetterNotes.level());
         share.member_joined(env, &joined(5, vec![held(2, true)]), &tails);
         assert!(share.member_joined(env, &joined(6, Vec::new()), &tails));
         assert!(share.held.is_empty());
