@@ -153,8 +153,8 @@ fn the_health_names_a_rule_whose_outputs_are_larger_than_their_sources() {
     assert_advice_names_integration(node, "larger than their sources", "seek past it");
     // Several rounds of retention.
     for _ in 0..25 {
-        let row = own_row();
-        assert!(number(&row["storage"]["message_bytes"]) < ceiling, "{ceiling}: {row}");
+        let bytes = number(&own_row()["storage"]["message_bytes"]);
+        assert!(bytes < ceiling, "{bytes}");
         node.sleep(seconds(5));
     }
     assert!((1..COUNT).contains(&number(&out.status()["messages"]["delivered"])));

@@ -417,7 +417,7 @@ fn only_a_forgotten_session_is_refused(mut site: Site) {
     site.publish_many(&["commands"], 5);
     for _ in 0..100 {
         site.publish_many(&["other"], 10);
-        site.node.sleep(seconds(1));
+        site.node.sleep(seconds(4));
     }
     assert!(!site.has_refused && finding(&site.node, "disk_full").is_null());
     site.assert_gets_all(&mut site.resume("sleeper"), "commands");

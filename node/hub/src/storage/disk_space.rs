@@ -17,7 +17,7 @@ const SLACK_PERCENT: u64 = 20;
 /// Lowest limit for the bytes of all partitions that follows from the disk.
 const RETENTION_BYTES_MIN: u64 = 16 << 20;
 /// History gets this part of its limit while backlogs are refused. Otherwise it would fill the room that they leave.
-const SHORT_HISTORY_DIVISOR: u64 = 4;
+const SHORT_HISTORY_DIVISOR: u64 = 8;
 
 /// Limits of the storage.
 #[derive(Clone, Copy, Debug)]
@@ -215,9 +215,8 @@ impl DiskSpace {
             }
             _ => {}
         }
-        // Above `storage.bytes_max` a fifth has to go. History cannot give that, and its cleaning would copy the backlogs in vain.
-        let is_short = self.refuses_backlogs && limits.node_bytes.is_none() && !over;
-        let divisor = if is_short { SHORT_HISTORY_DIVISOR } else { 1 };
+        let divisor =
+            if self.refuses_backlogs && limits.node_bytes.is_none() { SHORT_HISTORY_DIVISOR } else { 1 };
         self.retention_bytes = Some(limits.retention_bytes(usage) / divisor);
         self.low_bytes = Some(limits.low_bytes(usage));
         !std::mem::replace(&mut self.is_any_full, short || over || peer_full) && self.is_any_full

@@ -46,8 +46,9 @@ const PAUSE_MAX: Duration = Duration::from_secs(10);
 const SWEEP_STEP: u32 = 256;
 /// The same for all groups that a node leads.
 const SWEPT_MAX: u32 = 2_048;
-/// Used part of the available space from which the largest backlogs are refused. Cleaning needs an eighth of history beside them.
-const REFUSING_PERCENT: u64 = 85;
+/// Used part of the available space from which the largest backlogs are refused. The history behind them is freed only by
+/// cleaning, which begins when it is an eighth of the log, and the rest of the space has to last until that has copied them.
+const REFUSING_PERCENT: u64 = 75;
 /// The same with `drop_oldest`, which needs the space before it for the time in which the files shrink.
 const REFUSING_AFTER_DROPS_PERCENT: u64 = 95;
 

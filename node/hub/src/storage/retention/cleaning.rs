@@ -36,7 +36,7 @@ const CLAIMS_TIMEOUT: Duration = Duration::from_secs(10);
 const SAMPLE_BYTES: u64 = 16 << 20;
 /// A round copies at most this part of its room on the disks, and of the limit for history. Its cuts free their space only later.
 const COPY_DIVISOR: u64 = 4;
-/// Bytes that it may copy however small the limit for history is.
+/// Bytes that it may copy however small the limit for history is, unless the whole store is small.
 const COPY_BYTES_MIN: u64 = 16 << 20;
 /// Time from its first dropped message after which a round ends. The next one sees which sessions have returned.
 const DROPPING_MAX: Duration = Duration::from_secs(5);
@@ -186,6 +186,11 @@ fn due_partitions(hub: &mut Hub) -> (VecDeque<DuePartition>, Urgency) {
     let now = clock.now();
     let view = StorageView::new(groups, peers, &maintenance.space, &maintenance.limits, now.group);
     let history_bytes = maintenance.space.retention_bytes().unwrap_or(0);
+    let space = &maintenance.space;
+    // Copies must not make a node full whose refusals have just prevented that.
+    let divisor = if space.refuses_backlogs && !space.is_full() { 32 } else { 8 };
+    let copy_bytes_min =
+        space.size(&maintenance.limits).map_or(u64::MAX, |bytes| bytes / divisor).min(COPY_BYTES_MIN);
     let rooms = maintenance.retention.partitions.values().filter_map(|led| led.room);
     let pooled_copy_bytes: u64 = rooms.map(|room| room.copy_bytes_max).sum();
     let mut due = VecDeque::new();
@@ -214,7 +219,7 @@ fn due_partitions(hub: &mut Hub) -> (VecDeque<DuePartition>, Urgency) {
             urgency = urgency.max(Urgency::Cut);
         }
         let copy_bytes_max =
-            (history_bytes / COPY_DIVISOR).max(COPY_BYTES_MIN).min(view.copy_room(partition) / COPY_DIVISOR);
+            (history_bytes / COPY_DIVISOR).max(copy_bytes_min).min(view.copy_room(partition) / COPY_DIVISOR);
         due.push_back(DuePartition {
             partition,
             term: led.term,
