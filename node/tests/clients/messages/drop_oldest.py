@@ -116,6 +116,8 @@ def test_a_consumer_group_that_fills_the_disk_is_named_and_nothing_is_lost_until
         consumer = Wire(node)
         until(lambda: consumer.commit("billing", "plant", {0: 0, 1: 0}) == {0})
         Sensor(node).fill("plant")
+        # The messages for the session are refused first. The group keeps all others too.
+        Sensor(node).fill("other")
         until(lambda: findings(node).get("disk_full", {}).get("advice", ""), lambda text: "Consumer group billing" in text)
         assert lost([node]) == 0
         assert call(node, "DELETE", "kafka/groups/billing")[0] < 300

@@ -37,16 +37,18 @@ def bury(node):
 
 def receive(client, count):
     """The payloads of the next messages, each with its whole exchange. Nothing may follow them."""
-    payloads = []
+    payloads, held = [], set()
     unfinished = count
     while unfinished:
         kind, flags, body = client.receive()
         if kind == mqtt.PUBREL:
             client.acknowledge(mqtt.PUBCOMP, int.from_bytes(body[:2]))
-            unfinished -= 1
+            # After a restore a PUBREL also precedes each message.
+            unfinished -= int.from_bytes(body[:2]) in held
             continue
         message = mqtt.message(flags, body, 5)
         payloads.append(message.payload.rstrip())
+        held.add(message.packet_id)
         client.acknowledge(mqtt.PUBREC if message.qos == 2 else mqtt.PUBACK, message.packet_id)
         unfinished -= message.qos == 1
     client.nothing()

@@ -91,14 +91,11 @@ def test_mqtt_4_3_3_9_an_identifier_that_was_refused_means_a_new_message(speak, 
 
 
 @EVERY
-def test_mqtt_3_3_5_2_a_publish_that_is_not_allowed_is_answered_and_goes_nowhere(shared, speak, name, version):
-    """5.0 hears why. 3.x cannot be told, so Holdfast closes, and mosquitto acknowledges."""
+def test_mqtt_3_3_5_2_a_publish_that_is_not_allowed_is_answered_and_goes_nowhere(speak, name, version):
+    """5.0 hears why. 3.x cannot be told, and is acknowledged."""
     witness = speak(version).subscribe("$SYS/not-allowed", 1)
     client = speak(version).send(mqtt.publish("$SYS/not-allowed", b"x", 1, 7, version=version))
-    if version == 5 or shared.is_mosquitto:
-        assert client.expect(mqtt.PUBACK, 7)[2:] == (b"\x87" if version == 5 else b"")
-    else:
-        client.expect_closed()
+    assert client.expect(mqtt.PUBACK, 7)[2:] == (b"\x87" if version == 5 else b"")
     witness.nothing()
 
 

@@ -51,7 +51,7 @@ def test_the_finding_of_refused_messages_leads_to_their_letters_in_the_console(o
     speak(4, "pump<b>", broker=own).publish("$SYS/<b>", b"x", 1)
     with chromium() as browser:
         tab = Tab(browser, f"http://{own.http}/", user=None).open("", "Sender pump<b> has 1 dead letter")
-        tab.click("Sender pump<b> has 1 dead letter that nobody has dealt with")
+        tab.page.get_by_role("link", name="Sender pump<b> has 1 dead letter").click()
         tab.sees("Refused messages of pump<b>")
         tab.sees("$SYS/<b>")
         tab.click("Discard all")
