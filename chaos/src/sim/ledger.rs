@@ -114,6 +114,8 @@ pub(super) struct Ledger {
     pub(super) planned_move: Range<Duration>,
     /// Whether retention deletes history during the simulation.
     pub(super) has_short_history: bool,
+    /// Whether a disk is so small that the dead letters of refused messages may exceed their room.
+    pub(super) has_small_disk: bool,
     /// Whether a wall clock was set, so that a message may have expired at any time.
     pub(super) has_clock_jumped: bool,
 }

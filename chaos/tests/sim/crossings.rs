@@ -64,3 +64,12 @@ fn a_slip_needs_no_question_for_a_message_that_is_due_later_or_for_a_clean_sessi
         assert!(violations.is_empty(), "{}\n{}", sim.rerun_command(), violations.join("\n"));
     }
 }
+
+#[test]
+fn a_refused_message_is_not_owed_after_a_restore_or_beyond_the_room_of_its_letters() {
+    for seed in [271_170_021, 271_190_095] {
+        let sim = Sim { scenario: Scenario::Crossings, ..Sim::new(seed, 1) };
+        let violations = sim.run().violations;
+        assert!(violations.is_empty(), "{}\n{}", sim.rerun_command(), violations.join("\n"));
+    }
+}

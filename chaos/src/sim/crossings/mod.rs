@@ -87,6 +87,7 @@ pub(super) fn run(world: &mut World, sim: &Sim) {
     world.clients.iter_mut().for_each(|client| client.retired = comes_last(client));
     several_nodes::connect_clients(world, sim);
     world.recorder.ledger.began = world.recorder.at();
+    world.recorder.ledger.has_small_disk = features.has(Feature::SmallDisk);
     habits::begin_storm(world, &features);
     let mut storm = Storm::draw(world, sim);
     actions.commands.is_stormy = true;

@@ -149,7 +149,12 @@ impl Recipient<'_> {
         let is_refused_silently =
             topic == REFUSED_TOPIC && cannot_be_told(&self.publisher(owed.message).name);
         let is_dropped = is_refused_silently && was_published_under(Condition::Dropping);
-        (is_dropped || self.was_delayed_under(Condition::Withdrawn, owed)).then_some(End::GivenUp)
+        let is_beyond_room = self.ledger.has_small_disk
+            && (cannot_be_told(&self.publisher(owed.message).name)
+                && !self.has_reached_anybody(owed.message)
+                || self.was_delayed_under(Condition::Slipped, owed));
+        (is_dropped || is_beyond_room || self.was_delayed_under(Condition::Withdrawn, owed))
+            .then_some(End::GivenUp)
     }
 
     /// The end of a message that a plain subscriber has not got.

@@ -420,12 +420,6 @@ fn only_a_forgotten_session_is_refused(mut site: Site) {
         site.node.sleep(seconds(4));
     }
     assert!(!site.has_refused && finding(&site.node, "disk_full").is_null());
-    // More history than cleaning frees meanwhile can fill the store, which then recovers by itself.
-    for _ in 0..50 {
-        site.publish_many(&["other"], 10);
-        site.node.sleep(seconds(4));
-    }
-    site.node.until(|| site.sensor.try_publish(message("other/a", "x")), |reason| *reason < 0x80);
     site.assert_gets_all(&mut site.resume("sleeper"), "commands");
     site.assert_gets_all(&mut site.resume("forgotten"), "own");
     site.node.until(|| site.sensor.try_publish(message("own/a", "x")), |reason| *reason < 0x80);

@@ -59,8 +59,17 @@ const userOf = ({ user, clients }) => user ?? html`<span class="soft">${clients.
 const subjectOf = ({ subject = {} }) =>
   Object.entries(subject).map(([kind, name]) => [`, ${kind.replace('_', ' ')} `, html`<code>${name}</code>`]);
 
-/** `letters` names a source of refused messages, whose dead letters are shown first. */
+/** `letters` names a source of refused messages, whose dead letters are shown instead of the clients. */
 export function Refusals({ query: { contains, letters } }) {
+  if (!letters) return html`<${RefusedClients} contains=${contains} />`;
+  return html`<${WithPermissionTest}>
+    <${Allowed} key=${letters} least="payloads">
+      <${DeadLetters} title="Refused messages of ${letters.replace(/^refused:/, '')}" target=${path`dead_letters/${letters}`} />
+    <//>
+  <//>`;
+}
+
+function RefusedClients({ contains }) {
   const load = () => get('access/refusals', { contains }).then((all) => ({ ...all, groups: group(all.items) }));
   const answer = useLoad(load, [contains]);
   const blocks = useList('access/blocks');
@@ -105,10 +114,6 @@ export function Refusals({ query: { contains, letters } }) {
       html`<button class="link" onClick=${() => setShown(shown + GROUPS_SHOWN)}>${number(groups.length - shown)} more</button>`}
   `;
   return html`<${WithPermissionTest}>
-    ${letters &&
-    html`<${Allowed} key=${letters} least="payloads">
-      <${DeadLetters} title="Refused messages of ${letters.replace(/^refused:/, '')}" target=${path`dead_letters/${letters}`} />
-    <//>`}
     <${Timeline} kind="spaced">
       <${Chart} label="Refused" unit="/s" color="bad" height=${64} points=${series(rates.value, 'refused')} />
     <//>
